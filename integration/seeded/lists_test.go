@@ -33,6 +33,8 @@ var listBugs = []testedBug{
 
 	{bug{"hold without a bound", nodeHolds, "min(length, wire.MaxFarHold)", "length"}, holdTests + "TestWritersGetHalf"},
 	{bug{"writers get no turn", nodeHolds, "now.Add(now.Sub(h.began))", "now"}, holdTests + "TestWritersGetHalf"},
+	{bug{"hold answered before its writes are stored", nodeHolds, "r.awaitWritesUnderWay(ctx, min(o.Hold, wire.MaxFarHold))", ""},
+		holdTests + "TestTheFirstAnswerOfAHold"},
 	{bug{"held write makes a node silent", "hashring/protocol/wire/holds.go", "c.held = true", "_ = c"},
 		inProcessTests + "TestALongHoldMakesNoNode"},
 }

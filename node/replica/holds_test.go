@@ -1,6 +1,7 @@
 package replica_test
 
 import (
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -30,9 +31,10 @@ func TestABatchWaitsForAHoldDuringTheWritersTurnInAnotherFolder(t *testing.T) {
 		f.listWith("free/", wire.ListOptions{Holder: 1, Hold: wire.MaxHold})
 		time.Sleep(wire.MaxHold / 2)
 		f.listWith("free/", wire.ListOptions{Holder: 1})
+		ends := time.Now().Add(wire.MaxHold)
 		f.listWith("held/", wire.ListOptions{Holder: 2, Hold: wire.MaxHold})
 		f.wantDelay(f.batchOf(wire.OpPrepareBatch, ver(1), "free/a"), 0)
-		f.wantDelay(f.batchOf(wire.OpPrepareBatch, ver(1), "free/b", "held/a"), wire.MaxHold)
+		f.wantDelay(f.batchOf(wire.OpPrepareBatch, ver(1), "free/b", "held/a"), time.Until(ends))
 	})
 }
 
@@ -59,6 +61,54 @@ func TestAHoldDelaysOnlyNewChangesOfItsFolder(t *testing.T) {
 		synctest.Wait()
 		if len(write)+len(prepare) != 2 || (<-write).Status != wire.OK {
 			t.Error("the changes don't go on in their order after the last release")
+		}
+	})
+}
+
+func TestTheFirstAnswerOfAHoldHasTheWritesUnderWay(t *testing.T) {
+	const length = 640 * time.Millisecond
+	hold := &wire.Request{Op: wire.OpList, Key: "app/", Limit: 100, List: wire.ListOptions{Holder: 1, Hold: length}}
+	for name, tc := range map[string]struct {
+		op          wire.Op
+		arrives     time.Duration // after the hold, or before it if zero
+		stored      time.Duration
+		wantRecords int
+		wantDelay   time.Duration
+	}{
+		"a write waits for the disk":      {wire.OpWrite, 0, 30 * time.Millisecond, 1, 40 * time.Millisecond},
+		"an accept arrives soon":          {wire.OpAccept, 5 * time.Millisecond, 30 * time.Millisecond, 1, 30 * time.Millisecond},
+		"a stalled disk delays no answer": {wire.OpWrite, 0, time.Second, 0, length / 8},
+	} {
+		bubble(t, func(t *testing.T) {
+			st := newStore()
+			f := start(t, st, true)
+			f.want(f.preparing("app/k", ver(1)), wire.OK)
+			st.gate = make(chan struct{})
+			time.AfterFunc(tc.stored, func() { close(st.gate) })
+			time.AfterFunc(tc.arrives, func() { f.send(f.request(tc.op, "app/k", ver(1), "v")) })
+			synctest.Wait()
+			began := time.Now()
+			records := slices.DeleteFunc(f.want(hold, wire.OK).Report.Records, func(r record.Record) bool { return !r.Exists() })
+			if took := time.Since(began); len(records) != tc.wantRecords || took != tc.wantDelay {
+				t.Errorf("%s: %d records after %v, want %d after %v", name, len(records), took, tc.wantRecords, tc.wantDelay)
+			}
+			f.wantDelay(hold, 0)
+			<-st.gate
+		})
+	}
+}
+
+func TestAHoldMayEndWithAnAnswer(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		f := start(t, newStore(), true)
+		f.listWith("app/", wire.ListOptions{Holder: 1, Hold: wire.MaxHold})
+		write := f.send(f.request(wire.OpWrite, "app/k", ver(1), "v"))
+		if report := f.listWith("app/", wire.ListOptions{Holder: 1, Hold: wire.HoldUntilAnswer}); len(report.Records) > 0 {
+			t.Error("the answer has the held write")
+		}
+		synctest.Wait()
+		if len(write) == 0 {
+			t.Error("the write is still held after the answer")
 		}
 	})
 }

@@ -61,6 +61,33 @@ func TestTheListOfABusyFolderAsksForAHold(t *testing.T) {
 	}
 }
 
+func TestAReadServesThoseWhoCameBeforeItsLastPass(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := newFake()
+		c := New(store, 1<<20, nil, nil)
+		defer c.Close()
+		f := c.Open(Spec{Prefix: "app/", Format: pairs})
+		defer f.Close()
+		read(t, store, f).Release()
+
+		var arrivals []Mark // one during each pass
+		store.put("app/k", "v")
+		store.during = func(coordinator.FollowOptions) { arrivals = append(arrivals, f.Now()) }
+		read(t, store, f).Release()
+		if len(arrivals) != 2 {
+			t.Fatalf("the read took %d passes, want 2", len(arrivals))
+		}
+		store.during = nil
+		for wantPasses, arrival := range arrivals {
+			calls := store.calls
+			s, err := f.Read(t.Context(), arrival)
+			if s.Release(); err != nil || store.calls-calls != wantPasses {
+				t.Errorf("who came during pass %d needs %d more (%v), want %d", wantPasses+1, store.calls-calls, err, wantPasses)
+			}
+		}
+	})
+}
+
 // A transaction deletes a key that the snapshot has and one that it lacks, and a pass sees only the latter.
 func TestAListIsRepeatedForTheTombstoneOfAKeyThatItNeverHad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

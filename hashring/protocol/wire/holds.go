@@ -15,6 +15,9 @@ const (
 	MaxHold = 250 * time.Millisecond
 	// MaxFarHold is the longest that a node delays a write for a hold.
 	MaxFarHold = time.Second
+	// HoldUntilAnswer, as ListOptions.Hold, begins no hold, and ends that of ListOptions.Holder once the node has its answer. To a
+	// node of version 12, it is a hold like any other, and too short to matter.
+	HoldUntilAnswer = time.Nanosecond
 )
 
 // Ages answers ListOptions.Ages. The durations depend only on the rate of the node's clock, and not on its time.
