@@ -85,8 +85,8 @@ var storeBugs = []bug{
 		"jsonstore/internal/keydir/compaction.go",
 		" && e.oldest >= uint32(first)", ""},
 	{"forgotten tombstone without a place on disk", "jsonstore/internal/keydir/tombstones.go",
-		"t.flagLocked(i, flagForgotten)",
-		`t.flagLocked(i, flagForgotten)
+		"x.flipLocked(t, i, flagForgotten)",
+		`x.flipLocked(t, i, flagForgotten)
 	t.entries[i].Location = Location{}`},
 	{"hint hides where a key's lines begin", "jsonstore/load.go",
 		"if listed < h.Lines {", "if listed > h.Lines {"},
@@ -103,7 +103,7 @@ var storeBugs = []bug{
 		"record.Later(l.Version, record.Later(l.Origin, l.Ballot))",
 		"record.Later(l.Version, l.Origin)"},
 	{"mark left out of a hint", "jsonstore/internal/keydir/hint.go",
-		"&^flagForgotten)", "&^(flagForgotten|flagMarked))"},
+		"(e.flags&^flagForgotten)", "(e.flags&^(flagForgotten|flagMarked))"},
 	{"old files without a sync of the directory", "jsonstore/internal/retention/manifest.go",
 		`if err := a.disk.SyncDir(); err != nil {
 		return a.options.Fail("sync the directory", err)`,

@@ -39,6 +39,7 @@ type troubledStore struct {
 
 	readsAhead atomic.Int64 // counts the calls of ReadAhead
 	gets       atomic.Int64 // counts the calls of Get, also those of the Cache
+	keysRead   atomic.Int64 // counts the keys of Read
 }
 
 type countingCache struct {
@@ -122,6 +123,7 @@ func (s *troubledStore) Get(key string) (record.Record, bool, error) {
 }
 
 func (s *troubledStore) Read(keys []store.Listed, fn func(int, record.Record, error) bool) {
+	s.keysRead.Add(int64(len(keys)))
 	s.Store.Read(keys, func(i int, rec record.Record, err error) bool {
 		if s.isDamaged(keys[i].Key) {
 			rec, err = record.Record{}, store.ErrCorrupt

@@ -83,6 +83,7 @@ func TestListsSkipSubfoldersThatTransactionsWrote(t *testing.T) {
 		for i := range 300 {
 			records = append(records, ordered(fmt.Sprintf("%d/%03d", i/100, i), "v"))
 		}
+		records[100].Lock = &record.Lock{Index: 1} // so that the list reads it, and finds the damage
 		f := start(t, holding(t, records...), true)
 		want := func(keys string) {
 			t.Helper()

@@ -72,6 +72,7 @@ var questions = []struct {
 	{"DoesASnapshotOutlastChangesDuringAList", doesASnapshotOutlastChangesDuringAList},
 	{"IsASnapshotOneMoment", isASnapshotOneMoment},
 	{"DoesASnapshotEnd", doesASnapshotEnd},
+	{"DoesAListKnowTheMarks", doesAListKnowTheMarks},
 	{"DoesItKnowThePast", doesItKnowThePast},
 	{"AreSlotStatesKept", areSlotStatesKept},
 	{"DoesMaxVersionNeverGoBack", doesMaxVersionNeverGoBack},

@@ -39,6 +39,20 @@ func (s *subject) snapshot(prefix string, records map[string]record.Record) *cop
 
 func isSettled(r record.Record) bool { return !r.Ballot.After(r.Version) && r.Pending().IsZero() }
 
+// hasMarksOf reports whether k says all about r that memory should know. That holds unless the store was just opened.
+func hasMarksOf(k store.Listed, r record.Record) bool {
+	if !isSettled(r) {
+		return !k.IsSettled
+	}
+	lock := store.OtherLock
+	if r.Lock == nil {
+		lock = store.NoLock
+	} else if *r.Lock == (record.Lock{}) {
+		lock = store.EmptyLock
+	}
+	return k.IsSettled && k.Origin == r.Origin && k.Lock == lock
+}
+
 // wantsListed checks a list of a snapshot against its copy, and returns it.
 func (s *subject) wantsListed(c *copied, prefix, after string, slots *asof.Slots) (listed []store.Listed) {
 	s.Helper()
@@ -48,8 +62,7 @@ func (s *subject) wantsListed(c *copied, prefix, after string, slots *asof.Slots
 		if !isHeadOf(k.Head, r) || k.Slot != hashring.SlotOf(k.Key) {
 			s.Fatalf("the snapshot lists %+v, want %+v", k, r)
 		}
-		isWronglySettled := k.IsSettled && (!isSettled(r) || k.Origin != r.Origin)
-		if isWronglySettled || (!k.IsSettled && !k.Marked) {
+		if !hasMarksOf(k, r) {
 			s.Fatalf("the snapshot lists %+v for %+v", k, r)
 		}
 		got, listed = append(got, k.Key), append(listed, k)
@@ -109,7 +122,7 @@ func (s *subject) wantsCopy(c *copied) {
 	}
 	s.wantsRead(c, unsettled)
 	for _, k := range listed {
-		if n := times[k.Key]; n > 1 || (n == 0 && !isSettled(c.records[k.Key])) {
+		if n := times[k.Key]; n > 1 || (n == 0) != k.IsSettled {
 			s.Fatalf("Unsettled gave %+v %d times", c.records[k.Key], n)
 		}
 		delete(times, k.Key)
@@ -139,6 +152,9 @@ func isASnapshotLikeACopy(s *subject) {
 			if r, ok := m.records[anyKey()]; ok { // a promise changes only the ballot
 				r.Ballot = record.Version{HLC: m.version + 1}
 				b.Records = append(b.Records, r)
+			}
+			if r, ok := m.records[anyKey()]; ok { // a transaction begins or ends
+				b.Records = append(b.Records, r.WithPending(record.Version{HLC: rng.Uint64N(2)}))
 			}
 			if err := s.store.Apply(b); err != nil {
 				s.Fatalf("Apply: %v", err)
@@ -303,5 +319,33 @@ func doesASnapshotEnd(s *subject) {
 	wantsEnded(other)
 	if _, err := s.store.Snapshot(""); !errors.Is(err, store.ErrClosed) {
 		s.Errorf("Snapshot after Close: %v, want ErrClosed", err)
+	}
+}
+
+// doesAListKnowTheMarks has a record of each kind. Compact waits until a store that was just opened knows them.
+func doesAListKnowTheMarks(s *subject) {
+	s.open()
+	records := map[string]record.Record{}
+	locks := []*record.Lock{nil, {}, {Index: 1}, {Session: "s", Index: 2}, {Pending: at(9)}}
+	for i := range len(locks) * 2 * 3 * 2 {
+		r := put(fmt.Sprint("key", i), strings.Repeat("v", i%7*1000), 5)
+		r.Lock, r.Deleted = locks[i%5], i/30 == 1
+		r.Origin = []record.Version{{}, at(2)}[i/5%2]
+		r.Ballot = []record.Version{{}, at(3), at(8)}[i/10%3]
+		s.apply(r)
+		records[r.Key] = r
+	}
+	for range 3 {
+		s.compact()
+		s.wantsCopy(s.snapshot("", records))
+		if err := s.store.List("", "", func(k store.Listed) bool {
+			if !hasMarksOf(k, records[k.Key]) {
+				s.Errorf("List gave %+v for %+v", k, records[k.Key].Head())
+			}
+			return true
+		}); err != nil {
+			s.Fatalf("List: %v", err)
+		}
+		s.reopen()
 	}
 }

@@ -14,7 +14,7 @@ import (
 )
 
 // background owns the store's goroutines: compaction, erasure, sorting segments, scrubbing, retention, writing
-// version indexes, and sorting the keys after a start. Its channels have capacity 1.
+// version indexes, and sorting the keys and learning their marks after a start. Its channels have capacity 1.
 type background struct {
 	cancel context.CancelFunc
 	due    chan struct{} // signals that there may be something to compact
@@ -38,7 +38,8 @@ func (b *background) start(s *Store) {
 	b.parts.Go(func() { s.scrub(ctx) })
 	b.parts.Go(func() { s.trimHistoryRegularly(ctx, retention.TrimInterval) })
 	b.parts.Go(func() {
-		for sleep(ctx, memIndexIdle) == nil {
+		// learnMarks has work after a start, and may have more once a damaged record reads again.
+		for s.learnMarks(ctx) == nil && sleep(ctx, memIndexIdle) == nil {
 			for _, seg := range s.segments.list() {
 				seg.memIndex.releaseIfIdle()
 			}

@@ -21,7 +21,7 @@ func (s *Store) writeHints(ctx context.Context, segs []*segment, speed rate.Limi
 		if s.Failed() != nil || s.nearlyFull() || ctx.Err() != nil {
 			return ctx.Err()
 		}
-		if seg.hinted == seg.size.Load() {
+		if isStale := seg.hintIsStale.Swap(false); !isStale && seg.hinted == seg.size.Load() {
 			continue
 		}
 		h := keydir.Hint{

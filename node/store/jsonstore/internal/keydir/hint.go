@@ -100,12 +100,16 @@ func (h *Hint) add(kind byte, at Location, rest int) {
 	h.items = order.AppendUint32(h.items, uint32(rest))
 }
 
-func (h *Hint) addRecord(e Entry, key string, size int32, expires int64) {
+// hintEmptyLock says in the flags of an item that its mark is markEmptyLock. Releases up to 0.13 clear this bit when they
+// write a hint and when they read one, so it needs no new format.
+const hintEmptyLock = flagForgotten
+
+func (h *Hint) addRecord(e Entry, m mark, key string, size int32, expires int64) {
 	h.add(jsonl.KindRecord, e.Location, sizeBytes+recordFixed+len(key))
 	h.items = order.AppendUint32(h.items, uint32(size))
 	h.items = appendVersion(h.items, e.Version)
 	h.items = order.AppendUint32(h.items, e.oldest)
-	h.items = append(h.items, e.flags&^flagForgotten)
+	h.items = append(h.items, (e.flags&^flagForgotten)|flagIf(m == markEmptyLock, hintEmptyLock))
 	h.items = order.AppendUint64(h.items, uint64(expires))
 	h.items = append(h.items, key...)
 }
@@ -122,6 +126,7 @@ type item struct {
 	at     Location // Seg is not set
 	oldest uint32   // Entry.oldest
 	flags  uint8    // Entry.flags
+	mark   mark
 }
 
 // each calls fn for every item, which is valid during the call. It stops and returns false at one
@@ -159,6 +164,13 @@ func (it *item) decode(b []byte, old bool) bool {
 		it.Key = jsonl.StringOf(b[recordFixed:])
 		it.flags, it.Expires = b[20]&^(flagForgotten|flagExpires), int64(order.Uint64(b[21:]))
 		it.OK = it.flags&flagDamaged == 0
+		switch {
+		case it.flags&flagMarked == 0:
+		case b[20]&hintEmptyLock != 0:
+			it.mark = markEmptyLock
+		default:
+			it.mark = markUnread
+		}
 		return true
 	case (it.Kind == jsonl.KindState || it.Kind == jsonl.KindDropped) && len(b) >= 2:
 		it.Slot, it.Value = int(order.Uint16(b)), b[2:]
@@ -194,7 +206,7 @@ func (h *Hint) addTable(seg uint32, slot int, t *table) {
 	defer t.mu.RUnlock()
 	for i := range t.entries {
 		if e := t.entries[i]; e.Seg == seg {
-			h.addRecord(e, t.keyOf(i), t.sizes[i], t.expiry.at[t.keyOf(i)])
+			h.addRecord(e, t.markLocked(i), t.keyOf(i), t.sizes[i], t.expiry.at[t.keyOf(i)])
 		}
 	}
 	if at := t.lines[stateLine]; at.Seg == seg {
@@ -211,7 +223,7 @@ func (x *Index) LoadHint(seg uint32, h *Hint, damaged func(*jsonl.Line, Location
 	h.each(func(it *item) {
 		n++
 		it.at.Seg = seg
-		x.put(store.FromNode, &it.Line, it.at, it.oldest, it.flags)
+		x.put(store.FromNode, &it.Line, it.at, it.oldest, it.flags, it.mark)
 		if !it.OK {
 			damaged(&it.Line, it.at)
 		}

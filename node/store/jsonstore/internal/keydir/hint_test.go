@@ -18,12 +18,12 @@ func FuzzHint(f *testing.F) {
 	h := Hint{SegmentID: "0123456789abcdef", Size: 500, Batch: 3, Lines: 2,
 		Newest: record.Version{HLC: 4, Writer: 5}}
 	h.addRecord(Entry{Version: record.Version{HLC: 4, Writer: 5}, Location: Location{1, 200, 100}},
-		"key", 5, 1_798_000_000)
+		0, "key", 5, 1_798_000_000)
 	h.addSlot(jsonl.KindState, 7, Location{1, 300, 50}, []byte(`{}`))
 	f.Add(h.encode())
 	f.Add([]byte(hintMagic))
 	nothing := Hint{SegmentID: h.SegmentID, Size: 500, Newest: h.Newest}
-	nothing.addRecord(Entry{Version: h.Newest, Location: Location{1, 200, 0}}, "key", 0, 0)
+	nothing.addRecord(Entry{Version: h.Newest, Location: Location{1, 200, 0}}, 0, "key", 0, 0)
 	f.Add(nothing.encode())
 	f.Add((&Hint{SegmentID: h.SegmentID, Size: -1}).encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -71,7 +71,7 @@ func TestAHintIsWrittenInChunks(t *testing.T) {
 	filled.Size = 1 << 30
 	for i := range 100_000 {
 		filled.addRecord(Entry{Location: Location{Off: uint32(i), Size: 1},
-			Version: record.Version{HLC: 1}}, fmt.Sprint("key", i), 1, 0)
+			Version: record.Version{HLC: 1}}, 0, fmt.Sprint("key", i), 1, 0)
 	}
 	if n := x.LoadHint(1, &filled, nil); n != 100_000 {
 		t.Fatalf("the index has %d keys, want 100,000", n)

@@ -24,6 +24,7 @@ type Index struct {
 	deleted   atomic.Int64 // tombstones
 	forgotten atomic.Int64 // tombstones of which only the line is left
 	damaged   atomic.Int64 // records whose newest line is known to be unreadable
+	unread    atomic.Int64 // records with markUnread, but for damaged and forgotten ones
 
 	deletedMemory atomic.Int64 // see DeletedMemory
 
@@ -78,11 +79,11 @@ func (x *Index) Put(l *jsonl.Line, loc Location, oldest int) {
 
 // PutFrom is Put for a record that need not be a client's.
 func (x *Index) PutFrom(source store.Source, l *jsonl.Line, loc Location, oldest int) {
-	x.put(source, l, loc, uint32(oldest), 0)
+	x.put(source, l, loc, uint32(oldest), 0, markOf(l))
 }
 
-// put is Put with further flags for the entry, which only a hint knows.
-func (x *Index) put(source store.Source, l *jsonl.Line, loc Location, oldest uint32, flags uint8) {
+// put is Put with further flags for the entry, which only a hint knows, and with its mark.
+func (x *Index) put(source store.Source, l *jsonl.Line, loc Location, oldest uint32, flags uint8, m mark) {
 	switch l.Kind {
 	case jsonl.KindRecord:
 		e := Entry{Version: l.Version, Location: loc, oldest: oldest, flags: flags | flagsOf(l), hash: record.ValueHash(l.Value)}
@@ -90,14 +91,23 @@ func (x *Index) put(source store.Source, l *jsonl.Line, loc Location, oldest uin
 		t := x.table(slot)
 		x.lock(t)
 		x.preserveLocked(t, l.Key)
-		old, replaced := t.replaceLocked(l.Key, e, l.ValueSize(), l.Expires)
+		var old Entry
+		var oldMark mark
+		i := t.findLocked(l.Key)
+		replaced := i >= 0
 		if replaced {
-			x.chargeLocked(l.Key, &old, &e, source)
+			x.trackLocked(t, i, -1)
+			oldMark = t.markLocked(i)
+			old = t.replaceLocked(i, l.Key, e, l.ValueSize(), l.Expires)
+			x.chargeLocked(l.Key, markedEntry{&old, oldMark}, markedEntry{&e, m}, source)
 		} else {
-			x.chargeLocked(l.Key, nil, &e, source)
+			i = len(t.entries)
+			x.chargeLocked(l.Key, markedEntry{}, markedEntry{&e, m}, source)
 			t.addLocked(l.Key, &e, l.ValueSize(), l.Expires)
 			x.order.addLocked(slot, &e)
 		}
+		t.setMarkLocked(i, oldMark, m, l.Origin)
+		x.trackLocked(t, i, 1)
 		x.unlock(t)
 		x.account(&e, 1)
 		if replaced {
@@ -150,18 +160,25 @@ func (x *Index) keepLocked(slot int, t *table, keep func(e *Entry) bool) {
 	for i := range t.entries {
 		if e := &t.entries[i]; !keep(e) && !e.has(flagForgotten) {
 			x.preserveLocked(t, t.keyOf(i))
+			x.trackLocked(t, i, -1)
 		}
 	}
-	entries, sizes := t.entries, t.sizes
+	entries, sizes, marks, origins := t.entries, t.sizes, t.marks, t.origins
 	t.entries, t.sizes, t.cells, t.digest = nil, nil, nil, 0
+	t.marks, t.origins = nil, nil
 	for i, e := range entries {
+		var m mark
+		if e.has(flagMarked) {
+			m = marks[i]
+		}
 		if keep(&e) {
 			t.appendLocked(e, sizes[i])
+			t.setMarkLocked(len(t.entries)-1, 0, m, origins[i])
 			continue
 		}
 		x.account(&e, -1)
 		key := jsonl.StringOf(t.keys[e.key : e.key+uint32(e.keyLen)])
-		x.chargeLocked(key, &e, nil, store.FromNode)
+		x.chargeLocked(key, markedEntry{&e, m}, markedEntry{}, store.FromNode)
 		t.gone = append(t.gone, refOf(slot, &e))
 		if e.has(flagExpires) {
 			t.expiry.set(key, 0)
@@ -265,10 +282,7 @@ func (x *Index) MarkDamaged(at Location) (keys []string, fresh int) {
 			}
 			keys = append(keys, t.keyOf(i))
 			if !e.has(flagDamaged) {
-				x.preserveLocked(t, t.keyOf(i))
-				x.account(e, -1)
-				t.flagLocked(i, flagDamaged)
-				x.account(e, 1)
+				x.flipLocked(t, i, flagDamaged)
 				fresh++
 			}
 		}
@@ -286,14 +300,21 @@ func (x *Index) SetDamaged(key string, at Location, damaged bool) bool {
 	if i < 0 || t.entries[i].Location != at || t.entries[i].Damaged() == damaged {
 		return false
 	}
-	x.preserveLocked(t, key)
-	e := &t.entries[i]
-	x.account(e, -1)
-	t.digest -= e.digest(key)
-	e.flags ^= flagDamaged
-	t.digest += e.digest(key)
-	x.account(e, 1)
+	x.flipLocked(t, i, flagDamaged)
 	return true
+}
+
+// flipLocked sets or clears flagDamaged or flagForgotten, and updates all that depends on it.
+func (x *Index) flipLocked(t *table, i int, flag uint8) {
+	e, key := &t.entries[i], t.keyOf(i)
+	x.preserveLocked(t, key)
+	x.account(e, -1)
+	x.trackLocked(t, i, -1)
+	t.digest -= e.digest(key)
+	e.flags ^= flag
+	t.digest += e.digest(key)
+	x.trackLocked(t, i, 1)
+	x.account(e, 1)
 }
 
 // DamagedIn returns the damaged records of a slot, by key.

@@ -2,10 +2,14 @@ package keydir
 
 import (
 	"fmt"
+	"iter"
+	"math"
+	"math/bits"
 	"slices"
 	"strings"
 	"sync"
 
+	"ringkv/hashring"
 	"ringkv/hashring/protocol/asof"
 	"ringkv/node/store"
 )
@@ -16,6 +20,12 @@ type snapshotList struct {
 	*Snapshot
 	walk
 	onlyUnsettled bool
+
+	// A list of few slots walks the order until that has cost as much as sorting the keys of those slots, and then sorts.
+	// So it takes at most twice as long as the better way, without knowing the size of the folder.
+	sortAfter int // the walk.passed at which it sorts; 0 until that is computed
+	isSorted  bool
+	sorted    []string // the keys that are still to come
 
 	present, merged []store.Listed // memory for a step
 }
@@ -42,6 +52,10 @@ func (s *Snapshot) list(w walk, onlyUnsettled bool, fn func(store.Listed) bool) 
 	l := snapshotLists.Get().(*snapshotList)
 	l.Snapshot, l.walk, l.onlyUnsettled = s, w, onlyUnsettled
 	defer l.release()
+	return l.run(fn)
+}
+
+func (l *snapshotList) run(fn func(store.Listed) bool) error {
 	for l.limit = firstStep; ; l.limit = ListStep {
 		keys, last, err := l.step()
 		if err != nil {
@@ -56,6 +70,9 @@ func (s *Snapshot) list(w walk, onlyUnsettled bool, fn func(store.Listed) bool) 
 			return nil
 		}
 		l.after = last
+		if l.shouldSort() {
+			l.sortSlots()
+		}
 	}
 }
 
@@ -73,7 +90,14 @@ func (l *snapshotList) step() (keys []store.Listed, last string, err error) {
 		return nil, "", err
 	}
 	kept := l.kept
-	l.present, last = o.walkLocked(o.tree, &l.walk, l.present[:0])
+	switch {
+	case l.isSorted:
+		last = l.lookUpSortedLocked()
+	case l.onlyUnsettled && !l.x.HasUnreadMarks():
+		l.present, last = o.walkLocked(o.unsettled, &l.walk, l.present[:0])
+	default:
+		l.present, last = o.walkLocked(o.tree, &l.walk, l.present[:0])
+	}
 	if l.onlyUnsettled {
 		kept = l.unsettled
 		l.present = slices.DeleteFunc(l.present, func(k store.Listed) bool { return k.IsSettled || l.keptLocked(k.Key) != nil })
@@ -116,3 +140,76 @@ func (l *snapshotList) overlayLocked(kept *keptTree, last string) string {
 
 // maxOverlaid is how many kept entries a step examines. Writes wait meanwhile.
 const maxOverlaid = 4 * ListStep
+
+// sortCost is how many keys a walk passes in the time that one key of a slot takes to be sorted and looked up.
+const sortCost = 32
+
+func (l *snapshotList) shouldSort() bool {
+	if l.slots == nil || l.isSorted {
+		return false
+	}
+	if l.sortAfter == 0 {
+		l.sortAfter = l.costOfSorting()
+	}
+	return l.passed >= l.sortAfter
+}
+
+func (l *snapshotList) costOfSorting() int {
+	slots := 0
+	for _, eight := range l.slots {
+		slots += bits.OnesCount8(eight)
+	}
+	if slots*sortCost > hashring.Slots { // a walk passes fewer than sortCost keys for each that it takes
+		return math.MaxInt
+	}
+	keys := 1
+	for t := range l.tables() {
+		t.mu.RLock()
+		keys += len(t.entries)
+		t.mu.RUnlock()
+	}
+	return keys * sortCost
+}
+
+// tables iterates over the tables of the list's slots.
+func (l *snapshotList) tables() iter.Seq[*table] {
+	return func(yield func(*table) bool) {
+		for slot := range hashring.Slots {
+			if l.wants(slot) && !yield(l.x.table(slot)) {
+				return
+			}
+		}
+	}
+}
+
+// sortSlots fills sorted. A key that comes or goes meanwhile has a kept entry.
+func (l *snapshotList) sortSlots() {
+	for t := range l.tables() {
+		t.mu.RLock()
+		for i := range t.entries {
+			if key := t.keyOf(i); strings.HasPrefix(key, l.walk.prefix) && key > l.after {
+				l.sorted = append(l.sorted, key)
+			}
+		}
+		t.mu.RUnlock()
+	}
+	slices.Sort(l.sorted)
+	l.isSorted = true
+}
+
+// lookUpSortedLocked fills present from the next keys of sorted. It returns the last of them, empty if there are no more.
+func (l *snapshotList) lookUpSortedLocked() (last string) {
+	for len(l.sorted) > 0 && l.sorted[0] <= l.after {
+		l.sorted = l.sorted[1:]
+	}
+	l.present = l.present[:0]
+	for _, key := range l.sorted[:min(len(l.sorted), ListStep)] {
+		if k := l.x.table(hashring.SlotOf(key)).presentLocked(key); exists(&k) {
+			l.present = append(l.present, k)
+		}
+	}
+	if len(l.sorted) <= ListStep {
+		return ""
+	}
+	return l.sorted[ListStep-1]
+}

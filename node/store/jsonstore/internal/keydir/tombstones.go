@@ -40,10 +40,9 @@ func (x *Index) ForgetKey(slot int, key string) {
 }
 
 func (x *Index) forgetLocked(t *table, i int) {
-	x.preserveLocked(t, t.keyOf(i))
-	x.account(&t.entries[i], -1)
-	t.flagLocked(i, flagForgotten)
-	x.account(&t.entries[i], 1)
+	if !t.entries[i].has(flagForgotten) {
+		x.flipLocked(t, i, flagForgotten)
+	}
 }
 
 // Releasable returns, by segment id, how many live bytes any compaction would leave out. from has,

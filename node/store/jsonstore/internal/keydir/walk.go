@@ -28,6 +28,8 @@ type walk struct {
 	prefix, after string
 	slots         *asof.Slots // nil for all, and never the zero value
 	limit         int         // up to ListStep
+	passed        int         // how many keys of the order all steps have passed
+	path          btree.PathHint
 }
 
 // wants is asof.Slots.Has without the check for the zero value, which costs more than passing a key.
@@ -68,7 +70,7 @@ func (o *keyOrder) nextRefsLocked(tree *btree.BTreeG[ref], w *walk) (refs []ref,
 	refs = o.walked[:0]
 	passed := 0
 	o.sought = max(w.prefix, w.after)
-	tree.Ascend(refSought, func(r ref) bool {
+	tree.AscendHint(refSought, func(r ref) bool {
 		if passed == 0 && o.keyLocked(r) == w.after {
 			return true
 		}
@@ -77,7 +79,8 @@ func (o *keyOrder) nextRefsLocked(tree *btree.BTreeG[ref], w *walk) (refs []ref,
 			refs = append(refs, r)
 		}
 		isFull := len(refs) == w.limit || passed == maxPassed
-		if !isFull && bits.OnesCount(uint(passed)) != 1 { // most folders are small, so the first keys get more looks
+		isEarlyLook := w.passed == 0 && bits.OnesCount(uint(passed)) == 1 // most folders are small
+		if !isFull && !isEarlyLook {
 			return true
 		}
 		key := o.keyLocked(r)
@@ -86,32 +89,39 @@ func (o *keyOrder) nextRefsLocked(tree *btree.BTreeG[ref], w *walk) (refs []ref,
 			last = key
 		}
 		return hasPrefix && !isFull
-	})
+	}, &w.path)
 	o.sought = ""
+	w.passed += passed
 	if last == "" {
 		refs = refs[:sort.Search(len(refs), func(i int) bool { return !strings.HasPrefix(o.keyLocked(refs[i]), w.prefix) })]
 	}
 	return refs, last
 }
 
-// prefetchLocked makes the CPU fetch what a list needs of these keys, which lies all over the memory.
-// In loops as short as these, it waits for many keys at once.
+// prefetchLocked makes the CPU fetch what a list needs of these keys, which lies all over the memory. It first computes the
+// addresses. The loop that loads from them is then so short that the CPU waits for many keys at once.
 func (o *keyOrder) prefetchLocked(refs []ref) {
-	var tables [fetchStep]*table
-	for i, r := range refs {
-		tables[i] = o.tables(r.slot())
+	type addresses struct {
+		first, last          *byte
+		before, entry, after *Entry // the guess is often one off
+		size                 *int32
+	}
+	var all [fetchStep]addresses
+	n := 0
+	for _, r := range refs {
+		t := o.tables(r.slot())
+		if len(t.entries) == 0 {
+			continue
+		}
+		key, guess := r.in(t.keys), t.guessLocked(uint32(r))
+		all[n] = addresses{&key[0], &key[len(key)-1],
+			&t.entries[max(guess-1, 0)], &t.entries[guess], &t.entries[min(guess+1, len(t.entries)-1)], &t.sizes[guess]}
+		n++
 	}
 	sum := 0
-	for i, r := range refs {
-		key := tables[i].keys[uint32(r):][:uint16(r>>32)]
-		sum += int(key[0]) + int(key[len(key)/2]) + int(key[len(key)-1]) // it may span several cache lines
-	}
-	for i, r := range refs {
-		if t := tables[i]; len(t.entries) > 0 {
-			guess := t.guessLocked(uint32(r))
-			e := &t.entries[guess] // it may span two cache lines
-			sum += int(e.Version.HLC) + int(e.keyLen) + int(t.sizes[guess])
-		}
+	for i := range n {
+		a := &all[i]
+		sum += int(*a.first) + int(*a.last) + int(a.before.Version.HLC) + int(a.entry.key) + int(a.after.oldest) + int(*a.size)
 	}
 	runtime.KeepAlive(sum)
 }
