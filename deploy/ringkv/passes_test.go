@@ -39,7 +39,7 @@ func (g *racedGateway) RoundTrip(r *http.Request) (*http.Response, error) {
 			fmt.Fprint(w, text)
 			continue
 		} else if name == "UNORDERED" {
-			w.Header().Set(httpapi.UnorderedHeader, "true")
+			w.Header().Set("Ringkv-Unordered", "true")
 			continue
 		}
 		rec := record.Record{Key: "app/" + name, Value: []byte("1"), Version: ago(5)}

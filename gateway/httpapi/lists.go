@@ -2,10 +2,8 @@ package httpapi
 
 import (
 	"context"
-	"net/http"
 	"time"
 
-	"ringkv/gateway/auth/authz"
 	"ringkv/hashring/base/limits"
 )
 
@@ -45,18 +43,4 @@ func (v *Values) ReadList(ctx context.Context, prefix string, read func() (names
 		grant.ResizeQueue(smallLists)
 	}
 	return err
-}
-
-// UnorderedHeader says that a list is no snapshot. Only a stale list has it, and one that is too long for memory while the
-// nodes have no history.
-const UnorderedHeader = "Ringkv-Unordered"
-
-// LongList returns the Reader for a list that is too long to be repeated: see authz.Reader.AtCut. It sets UnorderedHeader in
-// h if need be.
-func (r *Router) LongList(ctx context.Context, h http.Header, from *authz.Reader, prefix string) (*authz.Reader, error) {
-	cut, isSnapshot, err := from.AtCut(ctx, prefix, r.History)
-	if err == nil && !isSnapshot {
-		h.Set(UnorderedHeader, "true")
-	}
-	return cut, err
 }

@@ -277,22 +277,9 @@ func (m *Migration) guardHTTP(w http.ResponseWriter, r *http.Request, spans, wri
 		}
 		return err
 	})
-	if err == nil && last.header.Get(httpapi.UnorderedHeader) != "" && !r.URL.Query().Has("stale") {
-		return last.attempt.checkAfterLongList()
-	}
 	// If the handler has set headers but written no response, pass the headers on. The router then writes the response.
 	if last != nil && last.attempt.valid && !last.begun {
 		maps.Copy(w.Header(), last.header)
-	}
-	return err
-}
-
-// checkAfterLongList returns an error if the keys have switched stores while a list that is no snapshot was sent. A release
-// deletes ringkv's keys, so that list may be missing its last ones.
-func (a *attempt) checkAfterLongList() error {
-	view, err := a.m.follower.ReadFor(a.requestCtx, a.spans...)
-	if err == nil && view.Locate(a.spans...).Turn != a.Turn {
-		return httpapi.NotReadyf("these keys have moved between Consul and ringkv during the list: send it again")
 	}
 	return err
 }

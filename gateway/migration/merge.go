@@ -81,9 +81,6 @@ func (l *mergedList) serve(w http.ResponseWriter) error {
 				h.Set(consulapi.FilteredHeader, "true")
 			}
 			consulapi.MaskFiltered(l.r, h)
-			if unordered := ours.Header.Get(httpapi.UnorderedHeader); unordered != "" {
-				h.Set(httpapi.UnorderedHeader, unordered)
-			}
 			return l.send(w, string(after), &side{Listing: ours, in: ownership.Ringkv},
 				&side{Listing: theirs, in: ownership.Consul})
 		}

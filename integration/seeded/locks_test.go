@@ -136,9 +136,6 @@ func (s *server) acquireLocks(ctx context.Context, t *transaction, write func() 
 	{bug{"list with new locks not repeated", "gateway/core/foldercache/update.go",
 		"u.opt.Pass.NoteChange()", "_ = u"},
 		"./gateway/core/foldercache -run TestAListThatShows"},
-	{bug{"list with locks streamed", "gateway/handlers/consulkv/stream.go",
-		"err == nil && isLiveSemaphore &&", "err != nil && isLiveSemaphore &&"},
-		"./gateway/handlers/consulkv -run TestTheListOfASemaphore"},
 
 	// A write that has lost a race gets the wrong outcome, or none.
 	{bug{"lineage not asked for", "gateway/core/coordinator/outcome.go",

@@ -24,7 +24,9 @@ func (n *node) withinCapacity(req *wire.Request) *wire.Request {
 		return req
 	}
 	less := *req
-	if n.isShort() && less.List.Since != (wire.Cursor{}) {
+	// A snapshot needs the feed only from one pass to the next, and nothing stands in for that. So two in three keep it.
+	keepsFeed := req.List.Snapshot != nil && req.List.Snapshot.Pass%3 != 2
+	if n.isShort() && !keepsFeed && less.List.Since != (wire.Cursor{}) {
 		less.List.Since.Feed = 2 // the IDs of feeds are odd
 	}
 	if n.w.seed%3 == 0 && n == n.w.nodes[0] {

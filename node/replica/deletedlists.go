@@ -18,6 +18,13 @@ import (
 type listQuery struct {
 	*wire.Request
 	deleted []listedDeletion
+	from    keySource
+}
+
+// A keySource is the store, or a snapshot of it. store.Store documents the methods.
+type keySource interface {
+	List(prefix, after string, fn func(store.Listed) bool) error
+	Read(keys []store.Listed, fn func(i int, r record.Record, err error) bool)
 }
 
 type listedDeletion struct {
@@ -30,7 +37,7 @@ type listedDeletion struct {
 
 // newListQuery has to be called after a new change feed has been opened, and before any key is read.
 func (r *Replica) newListQuery(req *wire.Request) *listQuery {
-	q := &listQuery{Request: req}
+	q := &listQuery{Request: req, from: r.store}
 	o := req.List.Deletions
 	if r.deletions.IsEmpty() || (o != nil && (o.AsStored || o.Step != 0)) {
 		return q
@@ -75,11 +82,11 @@ func (r *Replica) awaitsVerdicts(req *wire.Request) bool {
 // listAfterDeletions calls fn for the keys of a list behind after, as its deletions have left them.
 func (r *Replica) listAfterDeletions(q *listQuery, after string, fn func(store.Listed) bool) error {
 	if len(q.deleted) == 0 {
-		return r.listWithoutDecisions(q.Key, after, fn)
+		return listWithoutDecisions(q.from, q.Key, after, fn)
 	}
 	for {
 		var rest *folderRest
-		err := r.listWithoutDecisions(q.Key, after, func(k store.Listed) bool {
+		err := listWithoutDecisions(q.from, q.Key, after, func(k store.Listed) bool {
 			d := q.apply(&k)
 			if d == nil {
 				return fn(k)
@@ -92,7 +99,7 @@ func (r *Replica) listAfterDeletions(q *listQuery, after string, fn func(store.L
 		}
 		for _, key := range rest.keys {
 			goesOn := true
-			err := r.store.List(key, "", func(k store.Listed) bool {
+			err := q.from.List(key, "", func(k store.Listed) bool {
 				if k.Key == key && q.apply(&k) == nil {
 					goesOn = fn(k)
 				}

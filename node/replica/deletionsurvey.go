@@ -101,7 +101,7 @@ func (r *Replica) awaitWritersTurn(ctx context.Context, prefix string) {
 }
 
 func (s *survey) walk() error {
-	return s.r.listWithoutDecisions(s.Deletion.Prefix, "", func(k store.Listed) bool {
+	return listWithoutDecisions(s.r.store, s.Deletion.Prefix, "", func(k store.Listed) bool {
 		s.add(k.Key, k.Head)
 		return true
 	})

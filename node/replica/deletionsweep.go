@@ -46,7 +46,7 @@ func (r *Replica) findDue(d *record.Deletion, within, after string, n int) (s st
 		prefix = within
 	}
 	var marked []store.Listed
-	listErr := r.listWithoutDecisions(prefix, after, func(k store.Listed) bool {
+	listErr := listWithoutDecisions(r.store, prefix, after, func(k store.Listed) bool {
 		switch {
 		case !d.Version.After(k.Version) || k.Damaged || !d.Covers(k.Key): // the repair of damage gets the tombstone
 		case k.Marked:

@@ -43,7 +43,11 @@ func (r *Replica) startDecidedList(req *wire.Request, respond func(wire.Response
 	if req.List.Compare != "" {
 		walk = r.compare
 	}
-	onlyChanges := req.List.Since != (wire.Cursor{}) && req.List.Compare == ""
+	isOfSnapshot := req.List.Snapshot != nil
+	if isOfSnapshot {
+		walk = r.serveSnapshotStep
+	}
+	onlyChanges := req.List.Since != (wire.Cursor{}) && req.List.Compare == "" && !isOfSnapshot
 	// Only a connection sets Brief here. The node's own coordinator must stay free to hedge if the disk is slow.
 	if req.Brief && onlyChanges && r.feeds.Behind(req.Key, req.List.Since) <= fewChanges {
 		if answer := r.changes(r.noWait, req); answer.Status == wire.OK {
@@ -51,7 +55,7 @@ func (r *Replica) startDecidedList(req *wire.Request, respond func(wire.Response
 			return
 		}
 	}
-	isFirstPage := !onlyChanges && req.After == "" && req.List.Compare == "" && !req.List.OneKey
+	isFirstPage := !onlyChanges && req.After == "" && req.List.Compare == "" && !req.List.OneKey && !isOfSnapshot
 	if req.Brief && isFirstPage && !req.List.Proofs && !req.List.DiskState && r.lists.sorted.Load() {
 		// In a large cluster, most nodes have one or two keys of a folder.
 		if answer, err := r.listBy(r.fewNames, req); err == nil {

@@ -29,11 +29,6 @@ func (w *Watcher) CachedFolder(ctx context.Context, spec foldercache.Spec) (Fold
 	return folderOf(w.cache.Cached(ctx, spec))
 }
 
-// CurrentFolder is watch.Watcher.Current.
-func (w *Watcher) CurrentFolder(ctx context.Context, spec foldercache.Spec) (Folder, error) {
-	return folderOf(w.cache.Current(ctx, spec))
-}
-
 // Release ends the use of f, which may be zero.
 func (f Folder) Release() { f.snapshot.Release() }
 

@@ -2,36 +2,29 @@ package authz
 
 import (
 	"context"
-	"errors"
 
-	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/core/kv"
+	"ringkv/hashring/base/limits"
 )
 
-// This file makes a response show its keys as they were at one moment: see kv.Repeat and kv.AtCut.
-
-// ListHistory spares handlers the import of package coordinator.
-type ListHistory = coordinator.History
+// This file makes a response show its keys as they were at one moment: see kv.ReadOnce and kv.AtSnapshot.
 
 // NewPastReader is NewReader for a point-in-time read, whose keys are of one moment anyway.
 func NewPastReader(from kv.Reader) *Reader { return &Reader{from: from, isPast: true} }
 
-// Repeat is kv.Repeat.
-func (r *Reader) Repeat(ctx context.Context, readsValues bool, read func(*Reader) error) error {
+// ReadOnce is kv.ReadOnce.
+func (r *Reader) ReadOnce(readsValues bool, read func(*Reader) error) error {
 	if r.isPast {
-		return kv.ErrTooLong // a past list needs no second pass, so the caller may stream it
+		return kv.ErrNeedsSnapshot // AtSnapshot costs nothing, and lets the caller stream the list
 	}
-	return kv.Repeat(ctx, r.from, readsValues, func(from kv.Reader) error { return read(NewReader(from)) })
+	return kv.ReadOnce(r.from, readsValues, func(from kv.Reader) error { return read(NewReader(from)) })
 }
 
-// AtCut is kv.AtCut. Without history, it returns r, whose lists are no snapshots.
-func (r *Reader) AtCut(ctx context.Context, prefix string, history ListHistory) (_ *Reader, isSnapshot bool, _ error) {
+// AtSnapshot is kv.AtSnapshot. The caller has to call release, also after an error.
+func (r *Reader) AtSnapshot(ctx context.Context, tree kv.Tree, mem *limits.Account) (_ *Reader, release func(), _ error) {
 	if r.isPast {
-		return r, true, nil
+		return r, func() {}, nil
 	}
-	from, err := kv.AtCut(ctx, r.from, prefix, history)
-	if errors.Is(err, coordinator.ErrNoHistory) {
-		return r, false, nil
-	}
-	return NewReader(from), true, err
+	from, err := kv.AtSnapshot(ctx, r.from, tree, mem)
+	return NewReader(from), from.Close, err
 }

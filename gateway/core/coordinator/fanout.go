@@ -23,14 +23,16 @@ const (
 // stands in for the median, and before the first the limit is 5*listSlow. The limit is relative because slow replies
 // mean that the gateway or the whole cluster is busy, and asking more nodes would then only add to the load.
 type fanOut struct {
-	o         *call
-	add       func(node string, report *wire.SlotReport) // called with each successful reply
-	replies   chan wire.Reply                            // buffered for one reply from every node
-	pending   int                                        // replies that are still to come
-	awaited   []askedNode                                // the nodes that those replies are from
-	backlog   bool                                       // a request timed out, or found the queue to its node full
-	lateAfter time.Duration                              // how long gather waits before it counts missing replies as late
-	heard     time.Time                                  // when the latest reply came, or gather began
+	o       *call
+	add     func(node string, report *wire.SlotReport) // called with each successful reply
+	replies chan wire.Reply                            // buffered for one reply from every node
+	pending int                                        // replies that are still to come
+	awaited []askedNode                                // the nodes that those replies are from
+	backlog bool                                       // a request timed out, or found the queue to its node full
+	// hasUnknownRequest says that a node couldn't decode the request, as one of the last release can't a new kind.
+	hasUnknownRequest bool
+	lateAfter         time.Duration // how long gather waits before it counts missing replies as late
+	heard             time.Time     // when the latest reply came, or gather began
 }
 
 type askedNode struct {
@@ -118,5 +120,6 @@ func (f *fanOut) handleReply(reply wire.Reply) {
 	}
 	f.o.errs.addReply(reply)
 	f.o.overloaded = f.o.overloaded || reply.Response.Status == wire.Overloaded
+	f.hasUnknownRequest = f.hasUnknownRequest || reply.Response.Status == wire.BadRequest
 	f.backlog = f.backlog || errors.Is(reply.Err, wire.ErrBacklog)
 }

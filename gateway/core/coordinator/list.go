@@ -70,6 +70,9 @@ const (
 func (c *Coordinator) List(ctx context.Context, prefix, after string, limit int, opt ReadOptions) (
 	page Page, err error,
 ) {
+	if opt.Snapshot != nil {
+		return opt.Snapshot.list(ctx, c, prefix, after, limit, opt)
+	}
 	if opt.LastReplica != nil {
 		ctx = WithStallTimeout(ctx, 0)
 	}
@@ -112,6 +115,7 @@ type listing struct {
 	// deletions is nil unless the list is a step of a recursive delete, or the present round has found a node that has missed one.
 	deletions *wire.DeletionOptions
 	leveling  *record.Deletion // see levelTombstones; nil for other lists
+	opening   *snapshotOpening // nil unless the list has the nodes take snapshots
 
 	keepsAllFeeds bool // see FollowOptions
 
@@ -156,11 +160,6 @@ func (l *listing) next(ctx context.Context, c *Coordinator, most int) (keys []En
 	keys = listmerge.WithoutHidden(l.prefix, keys)
 	if l.opt.Skip != nil {
 		keys = slices.DeleteFunc(keys, func(e Entry) bool { return l.opt.Skip(e.Key) })
-	}
-	if l.opt.Cut != nil {
-		if keys, err = l.rewind(keys, s.End()); err != nil {
-			return nil, err
-		}
 	}
 	if l.opt.Digest {
 		l.digest += hashOfDeletions(s)
@@ -226,10 +225,16 @@ func (l *listing) runRound() (*listmerge.Round, []Entry, error) {
 			s.Cached = l.follow.Cached
 		}
 		if !l.opt.Digest && !l.opt.Pass.comparesLists() { // these need each tombstone, so a checksum won't do
-			l.sums.prepare(s, l.sumBefore())
+			l.sums.prepare(s, record.At(l.c.clock.Now().Add(-l.c.timing.tombstoneSumAge)))
+		}
+		if l.opening != nil { // a request of an earlier try may still be under way
+			l.opening.pass++
 		}
 		began := time.Now()
 		res := l.collect(s)
+		if res != answered && l.opening != nil && l.fan.hasUnknownRequest && l.c.opt.IsGateClosed() {
+			return nil, nil, ErrNoSnapshots
+		}
 		if res == answered && learnDeletions(s, &l.deletions) {
 			l.extendDeadline(time.Now(), l.c.timing.timeout)
 			continue
@@ -270,15 +275,6 @@ func (l *listing) runRound() (*listmerge.Round, []Entry, error) {
 			return nil, nil, l.newListError("too few nodes say which keys they hold")
 		}
 	}
-}
-
-// sumBefore returns the version below which nodes may sum up tombstones. A list needs each that is later than its Cut.
-func (l *listing) sumBefore() record.Version {
-	before := record.At(l.c.clock.Now().Add(-l.c.timing.tombstoneSumAge))
-	if cut := l.opt.Cut; cut != nil && before.After(cut.at) {
-		return cut.at
-	}
-	return before
 }
 
 // readDisputed reads the keys on which the nodes disagree, one by one as Get does, and updates their entries.

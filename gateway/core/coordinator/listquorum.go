@@ -21,7 +21,7 @@ import (
 // collect asks nodes for their keys, until the answers include a quorum of every slot.
 //
 // If all nodes are healthy, it first leaves out as many nodes as the quorums can spare, silent ones first.
-// It leaves none out for a Scan, a hold or a deletion, or if ReadOptions.Digest or From is set. Nor does it for a list with
+// It leaves none out for a Scan, a Snapshot, a hold or a deletion, or if ReadOptions.Digest or From is set. Nor does it for a list with
 // values if there are more nodes than replicas, since each node then has different values to send.
 //
 // Normally each value comes from only one node, in the nearest zone. If some node is unlikely to send its share of the
@@ -47,7 +47,8 @@ func (l *listing) collect(s *listmerge.Round) result {
 		l.lineup.nearZone = l.nearCopy(nodes)
 	}
 	hasNearZone := l.lineup.nearZone > 0
-	needsEachNode := l.follow != nil || l.opt.Digest || l.opt.From != nil || l.opt.Pass.IsHolding() || l.deletionStep() != 0
+	wantsEachAnswer := l.follow != nil || l.opt.Digest || l.opening != nil
+	needsEachNode := wantsEachAnswer || l.opt.From != nil || l.opt.Pass.IsHolding() || l.deletionStep() != 0
 	needsEachShare := l.opt.Values && !l.lineup.eachHoldsAll && !hasNearZone
 	if len(nodes) == all && !needsEachNode && !needsEachShare {
 		enough -= s.Spare()
@@ -66,7 +67,7 @@ func (l *listing) collect(s *listmerge.Round) result {
 	if l.deletionStep() == wire.CommitDeletion { // without the last answer, the deletion's keys have to be listed
 		return l.gather(s, true, l.c.timing.feedWait)
 	}
-	return l.gather(s, l.opt.Values || l.opt.Digest || l.follow != nil, 0)
+	return l.gather(s, l.opt.Values || wantsEachAnswer, 0)
 }
 
 func (l *listing) deletionStep() wire.DeletionStep {
@@ -250,8 +251,8 @@ func (l *listing) send(s *listmerge.Round, id, addr string, slots int) {
 			Sizes:  l.opt.Values && l.opt.Sizes, Proofs: l.opt.LastReplica != nil,
 			Deletions: l.deletions},
 	}
-	if l.opt.Cut != nil {
-		req.Ballot = l.opt.Cut.at
+	if l.opening != nil {
+		l.opening.ask(id, addr, &req.List)
 	}
 	l.opt.ask(l.call, l.prefix, &req.List)
 	l.fan.send(id, addr, req)

@@ -33,6 +33,7 @@ import (
 // A Store reads keys. *coordinator.Coordinator is one, and documents the methods.
 type Store interface {
 	kv.Follower
+	kv.Lister
 	FirstKey(ctx context.Context, subfolder, after string, since *coordinator.Cursor,
 		opt coordinator.ReadOptions) (coordinator.Entry, *coordinator.Cursor, error)
 }
@@ -141,14 +142,6 @@ func (c *Cache) OpenRepeated(spec Spec) *Folder {
 	}
 	delete(c.listed, spec)
 	return c.openLocked(spec)
-}
-
-// Current returns a snapshot of a folder from a read that begins now, or nil if the folder doesn't
-// fit. The caller releases the snapshot.
-func (c *Cache) Current(ctx context.Context, spec Spec) (*Snapshot, error) {
-	f := c.Open(spec)
-	defer f.Close()
-	return f.ReadKeys(ctx)
 }
 
 func (c *Cache) openLocked(spec Spec) *Folder {

@@ -124,6 +124,17 @@ func (f *fake) Changes(_ context.Context, _ string, since *coordinator.Cursor,
 	return f.entries(changed, opt.Values), since, err
 }
 
+// List serves only snapshots, as one page.
+func (f *fake) List(_ context.Context, prefix, _ string, _ int, opt coordinator.ReadOptions) (page coordinator.Page, _ error) {
+	if opt.Snapshot == nil {
+		return page, errors.ErrUnsupported
+	}
+	for _, e := range f.entries(f.live(prefix), opt.Values) {
+		page.Keys = append(page.Keys, coordinator.Listed{Key: e.Key, Version: e.Version, Record: e.Record})
+	}
+	return page, nil
+}
+
 func (f *fake) FirstKey(context.Context, string, string, *coordinator.Cursor, coordinator.ReadOptions) (
 	coordinator.Entry, *coordinator.Cursor, error,
 ) {
@@ -307,9 +318,11 @@ func TestAFolderThatDoesNotFitIsSummarizedOnlyForThoseWhoNeedThat(t *testing.T) 
 		c := New(store, 1<<20, nil, nil)
 		defer c.Close()
 		for range 2 {
-			if s, err := c.Current(t.Context(), spec); s != nil || err != nil || store.calls != 1 {
-				t.Errorf("Current = %v, %v after %d scans, want nil after 1", s, err, store.calls)
+			f := c.Open(spec)
+			if s, err := f.ReadKeys(t.Context()); s != nil || err != nil || store.calls != 1 {
+				t.Errorf("ReadKeys = %v, %v after %d scans, want nil after 1", s, err, store.calls)
 			}
+			f.Close()
 		}
 		f := c.Open(spec)
 		defer f.Close()
@@ -390,4 +403,30 @@ func TestOnlyRepeatedListsAreCached(t *testing.T) {
 			t.Errorf("%d lists are remembered", len(c.listed))
 		}
 	})
+}
+
+// The feeds overflow between any two passes, so no scan is ever quiet.
+func TestAFolderThatOutrunsItsFeedsIsReadFromSnapshots(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := newFake()
+		store.fill("app/", 100)
+		c := New(overflowing{store}, 1<<20, nil, nil)
+		defer c.Close()
+		f := c.Open(Spec{Prefix: "app/", Format: pairs})
+		defer f.Close()
+		recheck, err := f.Refresh(t.Context(), nil)
+		if summary, _, _ := f.Peek(); err != nil || !recheck || summary.Keys != 99 {
+			t.Errorf("Refresh = %v, %v with %d keys, want a recheck with 99", recheck, err, summary.Keys)
+		}
+	})
+}
+
+// overflowing deletes a key in each call of Changes, and then loses the cursor.
+type overflowing struct{ *fake }
+
+func (o overflowing) Changes(context.Context, string, *coordinator.Cursor, coordinator.FollowOptions) (
+	[]coordinator.Entry, *coordinator.Cursor, error,
+) {
+	o.put(o.live("")[0], "")
+	return nil, nil, coordinator.ErrCursorLost
 }

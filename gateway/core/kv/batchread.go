@@ -21,7 +21,7 @@ var _ BatchReader = (*coordinator.Coordinator)(nil)
 
 // batchReader returns nil if the reads of p can't be batched.
 func (p *pass) batchReader(opt coordinator.ReadOptions) BatchReader {
-	if opt.Stale || opt.LastReplica != nil || opt.From != nil || opt.Cut != nil {
+	if opt.Stale || opt.LastReplica != nil || opt.From != nil || opt.Snapshot != nil {
 		return nil
 	}
 	batches, _ := p.from.(BatchReader)

@@ -3,92 +3,159 @@ package kv
 import (
 	"context"
 	"errors"
+	"maps"
+	"slices"
+	"strings"
 
 	"ringkv/gateway/core/coordinator"
+	"ringkv/hashring/base/limits"
 	"ringkv/hashring/protocol/record"
+	"ringkv/hashring/protocol/wire"
 )
 
-// This file has the Readers by which a response that doesn't come from the folder cache shows one moment. One that fits
-// into memory is read by Repeat, and a longer one from AtCut.
+// This file has the Readers by which a response that doesn't come from the folder cache shows one moment. ReadOnce serves a
+// short list of keys that are at rest, in one round trip. All others are read from AtSnapshot.
 
-// ErrTooLong says that a list can't be repeated until it is quiet, and needs AtCut.
-var ErrTooLong = errors.New("the list is too long to be repeated")
+// maxListsAtOnce is the number of pages from which on a snapshot costs less than ReadOnce.
+const maxListsAtOnce = 3
 
-// errNotQuiet ends a pass as soon as it is known to be in vain.
-var errNotQuiet = errors.New("a key has changed during the list")
+// ErrNeedsSnapshot says that a list is too long for ReadOnce, or that one of its keys may have changed meanwhile.
+var ErrNeedsSnapshot = errors.New("the list needs a snapshot")
 
-// Repeat calls read until all that it has read from its argument is of one moment. So read must begin anew each time, and
-// send nothing. It must return the errors of its reads. readsValues says that it gets the values that pages lack.
-func Repeat(ctx context.Context, from Reader, readsValues bool, read func(Reader) error) error {
-	return coordinator.UntilQuiet(ctx, func(p *coordinator.Pass) (bool, error) {
-		p.ReadsValues = readsValues
-		err := read(passReader{from, p})
-		if err != nil && !errors.Is(err, errNotQuiet) {
-			return false, err
-		}
-		if err == nil && p.IsQuiet() {
-			return true, nil
-		}
-		if p.IsTooLong() {
-			return false, ErrTooLong
-		}
-		return false, nil
-	})
+var errTooLongForUpgrade = &coordinator.Error{Err: coordinator.ErrQuorumUnavailable, NoEffect: true,
+	Detail: "this list is too long while most nodes run " + wire.LastRelease + ": upgrade them, or ask a gateway of that release"}
+
+// ReadOnce calls read, and returns ErrNeedsSnapshot unless all that it has read from its argument is of one moment. So read
+// must send nothing, and must return the errors of its reads. readsValues says that it gets the values that pages lack.
+func ReadOnce(from Reader, readsValues bool, read func(Reader) error) error {
+	return read(&onceReader{from: from, pass: &coordinator.Pass{Number: 1, ReadsValues: readsValues}})
 }
 
-// A passReader reads within one pass.
-type passReader struct {
-	from Reader
-	pass *coordinator.Pass
+// An onceReader fails as soon as its reads may not be of one moment.
+type onceReader struct {
+	from  Reader
+	pass  *coordinator.Pass
+	lists int
 }
 
 // Get implements Getter.
-func (r passReader) Get(ctx context.Context, key string, opt coordinator.ReadOptions) (record.Record, error) {
+func (r *onceReader) Get(ctx context.Context, key string, opt coordinator.ReadOptions) (record.Record, error) {
 	opt.Pass = r.pass
 	rec, err := r.from.Get(ctx, key, opt)
 	return rec, r.check(err)
 }
 
 // List implements Lister.
-func (r passReader) List(ctx context.Context, prefix, after string, limit int, opt coordinator.ReadOptions) (
+func (r *onceReader) List(ctx context.Context, prefix, after string, limit int, opt coordinator.ReadOptions) (
 	coordinator.Page, error,
 ) {
+	if r.lists == maxListsAtOnce {
+		return coordinator.Page{}, ErrNeedsSnapshot
+	}
+	r.lists++
 	opt.Pass = r.pass
 	page, err := r.from.List(ctx, prefix, after, limit, opt)
 	return page, r.check(err)
 }
 
-func (r passReader) check(err error) error {
-	// Repeat would give up after such a pass, so it needn't note the rest of the folder's records.
-	isLast := r.pass.IsTooLong() && !r.pass.IsQuiet()
-	if err == nil && (r.pass.IsInVain() || isLast) {
-		return errNotQuiet
+func (r *onceReader) check(err error) error {
+	if err == nil && !r.pass.IsQuiet() {
+		return ErrNeedsSnapshot
 	}
 	return err
 }
 
-// AtCut returns a Reader that shows the keys with a prefix as they are now, however late it reads them. The error may be
-// coordinator.ErrNoHistory.
-func AtCut(ctx context.Context, from Reader, prefix string, history coordinator.History) (Reader, error) {
-	cut, err := coordinator.NewCut(ctx, prefix, history, from.List)
-	return cutReader{from, cut}, err
+// A SnapshotReader shows the keys of a Tree as they were at one moment, however late it reads them. It must be closed.
+type SnapshotReader struct {
+	Reader
+	snapshot *coordinator.Snapshot
+	mem      *limits.Account
 }
 
-type cutReader struct {
-	from Reader
-	cut  *coordinator.Cut
+// AtSnapshot returns a SnapshotReader whose moment lies within the call. It takes over mem, also if it fails.
+func AtSnapshot(ctx context.Context, from Reader, tree Tree, mem *limits.Account) (SnapshotReader, error) {
+	r := SnapshotReader{snapshot: coordinator.NewSnapshot(tree.Prefix), mem: mem}
+	r.Reader = nodesSnapshot{from, r.snapshot, mem}
+	_, err := r.List(ctx, tree.Prefix, wire.Behind(tree.Prefix), 1, coordinator.ReadOptions{})
+	if errors.Is(err, coordinator.ErrNoSnapshots) {
+		r.snapshot.Close()
+		r.Reader, err = readIntoMemory(ctx, from, tree, mem)
+	}
+	if err != nil {
+		r.Close()
+	}
+	return r, err
+}
+
+// Close frees the snapshot.
+func (r SnapshotReader) Close() {
+	r.snapshot.Close()
+	r.mem.Close()
+}
+
+// nodesSnapshot reads the snapshots that the nodes keep.
+type nodesSnapshot struct {
+	from     Reader
+	snapshot *coordinator.Snapshot
+	mem      *limits.Account
 }
 
 // Get implements Getter.
-func (r cutReader) Get(ctx context.Context, key string, opt coordinator.ReadOptions) (record.Record, error) {
-	opt.Cut = r.cut
+func (r nodesSnapshot) Get(ctx context.Context, key string, opt coordinator.ReadOptions) (record.Record, error) {
+	opt.Snapshot = r.snapshot
 	return r.from.Get(ctx, key, opt)
 }
 
 // List implements Lister.
-func (r cutReader) List(ctx context.Context, prefix, after string, limit int, opt coordinator.ReadOptions) (
+func (r nodesSnapshot) List(ctx context.Context, prefix, after string, limit int, opt coordinator.ReadOptions) (
 	coordinator.Page, error,
 ) {
-	opt.Cut = r.cut
-	return r.from.List(ctx, prefix, after, limit, opt)
+	opt.Snapshot = r.snapshot
+	page, err := r.from.List(ctx, prefix, after, limit, opt)
+	r.mem.Close()
+	// The buffers must leave room for a large value, for which the same request may wait.
+	const largestShare = 8
+	buffered := r.snapshot.Buffered()
+	if isLarge := r.mem.Cap(largestShare*buffered) < largestShare*buffered; isLarge || r.mem.Grow(buffered) != nil {
+		r.snapshot.DropBuffers()
+	}
+	return page, err
+}
+
+// readIntoMemory stands in for the nodes' snapshots during an upgrade.
+func readIntoMemory(ctx context.Context, from Reader, tree Tree, mem *limits.Account) (Reader, error) {
+	records, err := Snapshot(ctx, from, ReadSet{Trees: []Tree{tree}}, coordinator.ReadOptions{}, mem)
+	if errors.Is(err, ErrTooLarge) {
+		return nil, errTooLongForUpgrade
+	}
+	maps.DeleteFunc(records, func(_ string, rec record.Record) bool { return !rec.Exists() })
+	return memorySnapshot{records, slices.Sorted(maps.Keys(records))}, err
+}
+
+type memorySnapshot struct {
+	records map[string]record.Record
+	keys    []string // sorted
+}
+
+// Get implements Getter.
+func (m memorySnapshot) Get(_ context.Context, key string, _ coordinator.ReadOptions) (record.Record, error) {
+	return m.records[key], nil
+}
+
+// List implements Lister. Like a point-in-time read, it ignores the separator.
+func (m memorySnapshot) List(_ context.Context, prefix, after string, limit int, _ coordinator.ReadOptions) (
+	page coordinator.Page, _ error,
+) {
+	first, _ := slices.BinarySearch(m.keys, max(prefix, after+"\x00"))
+	for _, key := range m.keys[first:] {
+		if !strings.HasPrefix(key, prefix) {
+			break
+		}
+		if len(page.Keys) == limit {
+			page.Next = page.Keys[limit-1].Key
+			break
+		}
+		page.Keys = append(page.Keys, coordinator.Listed{Key: key, Version: m.records[key].Known()})
+	}
+	return page, nil
 }

@@ -187,12 +187,6 @@ func (w Watcher) Cached(ctx context.Context, spec foldercache.Spec) (*foldercach
 	return w.variantOf(stored, spec), err
 }
 
-// Current returns what shows of a folder, or nil if it doesn't fit into the cache.
-func (w Watcher) Current(ctx context.Context, spec foldercache.Spec) (*foldercache.Snapshot, error) {
-	stored, err := w.Stored.Current(ctx, spec)
-	return w.variantOf(stored, spec), err
-}
-
 // variantOf releases stored, which may be nil, and returns what shows of it. That is nil if the cache has no room.
 func (w Watcher) variantOf(stored *foldercache.Snapshot, spec foldercache.Spec) *foldercache.Snapshot {
 	if stored == nil {

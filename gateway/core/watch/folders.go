@@ -92,9 +92,3 @@ func (w *Watcher) Cached(ctx context.Context, spec foldercache.Spec) (*foldercac
 	defer f.Close()
 	return f.ReadKeys(ctx)
 }
-
-// Current is Cached for a list that needs the cache even the first time. It returns nil if the folder
-// doesn't fit.
-func (w *Watcher) Current(ctx context.Context, spec foldercache.Spec) (*foldercache.Snapshot, error) {
-	return w.cache.Current(ctx, spec)
-}

@@ -68,7 +68,6 @@ type Waiter interface {
 type FolderCache interface {
 	Folder(ctx context.Context, spec foldercache.Spec, done func(Summary) bool) (*foldercache.Snapshot, error)
 	Cached(ctx context.Context, spec foldercache.Spec) (*foldercache.Snapshot, error)
-	Current(ctx context.Context, spec foldercache.Spec) (*foldercache.Snapshot, error)
 }
 
 // Options configure a Watcher.

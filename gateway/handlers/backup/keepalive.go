@@ -3,7 +3,6 @@ package backup
 import (
 	"bytes"
 	"io"
-	"maps"
 	"net/http"
 	"sync"
 	"time"
@@ -61,8 +60,7 @@ type keepAliveWriter struct {
 	partial []byte     // the beginning of the next line
 }
 
-// startKeepAlive starts the empty lines if the client has asked for them. Afterwards, only addHeaders may change
-// the headers.
+// startKeepAlive starts the empty lines if the client has asked for them. Afterwards, the headers must not change.
 func startKeepAlive(w http.ResponseWriter) {
 	k, isWanted := w.(*keepAliveWriter)
 	if !isWanted {
@@ -82,15 +80,6 @@ func startKeepAlive(w http.ResponseWriter) {
 			}
 		}
 	})
-}
-
-// addHeaders adds headers to the response. That has no effect if an empty line has already been sent.
-func addHeaders(w http.ResponseWriter, h http.Header) {
-	if k, isKeptAlive := w.(*keepAliveWriter); isKeptAlive {
-		k.mu.Lock()
-		defer k.mu.Unlock()
-	}
-	maps.Copy(w.Header(), h)
 }
 
 func (k *keepAliveWriter) Write(text []byte) (n int, err error) {

@@ -1,11 +1,11 @@
 package consulkv
 
 import (
-	"hash/maphash"
-	"slices"
+	"iter"
 
 	"ringkv/gateway/auth/authz"
 	"ringkv/gateway/core/kv"
+	"ringkv/hashring/base/frontcode"
 	"ringkv/hashring/base/limits"
 )
 
@@ -16,12 +16,10 @@ const maxHeadBytes = 4 << 20 // bytes that the first pass keeps, to avoid readin
 // it. Heads only save time, so they stop at a quarter, and at maxHeadBytes each. Large values come on top: a
 // kv.Fetcher reads them as they are sent, and waits up to limits.MaxMemoryWait for the memory of one.
 //
-// Of the tail it keeps a fingerprint of each name, so that the second pass leaves out keys that are
-// new since the first. The index doesn't count such a key. If the key were in the answer and were
-// deleted soon, the list would be back at its index, and the client would miss the deletion.
+// A list of names keeps only its first page as a head. The later names are in front coding, so that millions fit.
 type buffer struct {
-	mem                  *limits.Account // all that the list holds
-	headQuota, tailQuota *limits.Account // the optional parts of that
+	mem                   *limits.Account // all that the list holds
+	headQuota, namesQuota *limits.Account // the optional parts of that
 
 	head       authz.List // the keys to send next
 	headBytes  int        // charged for those
@@ -29,68 +27,71 @@ type buffer struct {
 
 	hasDropped bool // there was no room for the values of the head
 	hasTail    bool
-	tail       []fingerprints
-	tailFull   bool // there was no room for the fingerprints of later names
+
+	names      [][]byte // the names behind the head, a page at a time
+	namesBytes int      // charged for those
 }
-
-// fingerprints stand for the names of one page.
-type fingerprints struct {
-	last   string   // the last name of the page
-	sorted []uint64 // one fingerprint for each name
-}
-
-var fingerprintSeed = maphash.MakeSeed()
-
-func fingerprint(name string) uint64 { return maphash.String(fingerprintSeed, name) }
 
 // wantsHead reports whether the next page is likely to be kept.
 func (b *buffer) wantsHead() bool { return !b.hasTail && b.headBytes < maxHeadBytes }
 
-// keep takes in the keys of a page.
-func (b *buffer) keep(keys authz.List, name func(key string) string) error {
-	if b.head.Len() == 0 {
-		return b.hold(keys)
+// keepInHead adds the keys of a page to the head, and reports whether they have fitted.
+func (b *buffer) keepInHead(keys authz.List) bool {
+	names, records := keys.Size()
+	if !b.wantsHead() || !b.takeSpare(b.headQuota, names+records) {
+		return false
 	}
-	if names, records := keys.Size(); b.wantsHead() && b.takeSpare(b.headQuota, names+records) {
-		b.head, b.headBytes = b.head.Append(keys), b.headBytes+names+records
-		b.valueBytes += records
-		return nil
-	}
-	b.hasTail = true
-	page := fingerprints{last: name(keys.Name(keys.Len() - 1))}
-	size := 40 + len(page.last) + 8*keys.Len() // with the struct
-	if b.tailFull = b.tailFull || !b.takeSpare(b.tailQuota, size); b.tailFull {
-		return nil
-	}
-	page.sorted = make([]uint64, keys.Len())
-	for i := range page.sorted {
-		page.sorted[i] = fingerprint(name(keys.Name(i)))
-	}
-	slices.Sort(page.sorted)
-	b.tail = append(b.tail, page)
-	return nil
+	b.head, b.headBytes = b.head.Append(keys), b.headBytes+names+records
+	b.valueBytes += records
+	return true
 }
 
-// keepValues charges the head with values that didn't come with their pages. It returns kv.ErrTooLong if they don't fit.
+// keepNames keeps the names under which the keys of a page show, and reports whether they have fitted.
+func (b *buffer) keepNames(keys authz.List, nameOf func(key string) string) bool {
+	const usualBytes = 8
+	page, last := make([]byte, 0, usualBytes*keys.Len()), ""
+	for i := range keys.Len() {
+		name := nameOf(keys.Name(i))
+		page = frontcode.Append(page, last, name)
+		last = name
+	}
+	if !b.takeSpare(b.namesQuota, cap(page)) {
+		return false
+	}
+	b.names = append(b.names, page)
+	b.namesBytes += cap(page)
+	return true
+}
+
+// keptNames yields the names of keepNames.
+func (b *buffer) keptNames() iter.Seq[string] {
+	return func(yield func(string) bool) {
+		var name []byte
+		for _, page := range b.names {
+			for len(page) > 0 {
+				shared, suffix, rest, _ := frontcode.Cut(page, len(name)) // never fails for what keepNames has made
+				name, page = append(name[:shared], suffix...), rest
+				if !yield(string(name)) {
+					return
+				}
+			}
+		}
+	}
+}
+
+func (b *buffer) freeNames() {
+	b.mem.Shrink(b.namesBytes)
+	b.namesQuota.Close()
+	b.names, b.namesBytes = nil, 0
+}
+
+// keepValues charges the head with values that didn't come with their pages. It returns kv.ErrNeedsSnapshot if they don't fit.
 func (b *buffer) keepValues(bytes int) error {
 	if b.headBytes+bytes > maxHeadBytes || !b.takeSpare(b.headQuota, bytes) {
-		return kv.ErrTooLong
+		return kv.ErrNeedsSnapshot
 	}
 	b.headBytes, b.valueBytes = b.headBytes+bytes, b.valueBytes+bytes
 	return nil
-}
-
-// counted reports whether the first pass has found a name of the tail, or may have. Names have to
-// come in order.
-func (b *buffer) counted(name string) bool {
-	for len(b.tail) > 0 && b.tail[0].last < name {
-		b.tail = b.tail[1:]
-	}
-	if len(b.tail) == 0 {
-		return b.tailFull
-	}
-	_, found := slices.BinarySearch(b.tail[0].sorted, fingerprint(name))
-	return found
 }
 
 // hold makes keys the head, without their values if there is no room for those. The error says that there is
@@ -138,6 +139,6 @@ func (b *buffer) freeHead() {
 // free gives back all memory. It may be called twice.
 func (b *buffer) free() {
 	b.freeHead()
+	b.freeNames()
 	b.mem.Close()
-	b.tailQuota.Close()
 }

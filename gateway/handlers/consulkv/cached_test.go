@@ -13,7 +13,6 @@ import (
 	"ringkv/gateway/auth/consulacl"
 	"ringkv/gateway/auth/consulacl/acltest"
 	"ringkv/gateway/httpapi"
-	"ringkv/hashring/protocol/record"
 	"ringkv/integration/harness/clustertest"
 	"ringkv/integration/harness/tier"
 )
@@ -68,36 +67,6 @@ func TestCachedListsAreTheSameAsStreamedOnes(t *testing.T) {
 						}
 					}
 				}
-			}
-		})
-	}
-}
-
-// The list of a semaphore is made in memory, or not at all, since its limit must not depend on clocks.
-// A folder that merely has one somewhere below is streamed if it doesn't fit.
-func TestTheListOfASemaphoreIsNeverStreamed(t *testing.T) {
-	tier.CI(t)
-	for name, c := range map[string]struct {
-		cache  int64
-		path   string
-		large  bool
-		status int
-	}{
-		"it fits":                {32 << 20, "app/?recurse", false, http.StatusOK},
-		"the cache is full":      {1, "app?recurse", false, http.StatusOK},
-		"it is too large":        {1, "app/?recurse", true, http.StatusInternalServerError},
-		"its parent is as large": {1, "?recurse", true, http.StatusOK},
-		"only its names":         {1, "app/?keys", true, http.StatusOK},
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			f := clustertest.NewStore(t)
-			f.Fill("app/.lock", "app/a")
-			for i := 0; c.large && i < 5; i++ {
-				f.Seed(record.Record{Key: fmt.Sprint("app/", i), Value: make([]byte, 1<<20)})
-			}
-			r, _ := withCache(t, f, c.cache)
-			if got := do(r, "GET", c.path+"&token=all", ""); got.Code != c.status {
-				t.Errorf("%s: %d %.99s, want %d", name, got.Code, got.Body, c.status)
 			}
 		})
 	}

@@ -1,9 +1,7 @@
 package consulkv
 
 import (
-	"context"
 	"encoding/json"
-	"errors"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -15,10 +13,7 @@ import (
 	"time"
 
 	"ringkv/gateway/core/coordinator"
-	"ringkv/gateway/core/historyquery"
 	"ringkv/gateway/core/kv"
-	"ringkv/gateway/httpapi"
-	"ringkv/hashring/protocol/nodeclient"
 	"ringkv/hashring/protocol/record"
 	"ringkv/hashring/protocol/wire"
 	"ringkv/integration/harness/clustertest"
@@ -118,7 +113,7 @@ func TestAListThatShowsAWriteShowsTheOneBefore(t *testing.T) {
 				f.Seed(record.Record{Key: "app/z", Flags: 1})
 			})
 			w := do(newRouterWith(t, f, Options{}, config{cacheBytes: tt.cache}), "GET", "app/?recurse"+tt.query, "")
-			if got := flaggedIn(t, w); len(got) != 2 || w.Header().Get(httpapi.UnorderedHeader) != "" {
+			if got := flaggedIn(t, w); len(got) != 2 {
 				t.Errorf("%s: the list has the writes of %q, and the headers %v", name, got, w.Header())
 			}
 		})
@@ -156,17 +151,8 @@ func putAhead(t *testing.T, f *clustertest.Store, key string) {
 	}
 }
 
-// withHistory returns routes that have memory for little more than one page, on a cluster that is old enough for history.
-func withHistory(t *testing.T, f *clustertest.Store) *httpapi.Router {
-	time.Sleep(time.Minute)
-	r := withMemory(t, f, 400<<10)
-	r.History = historyquery.ForLists{Now: time.Now,
-		Source: historyquery.New(nodeclient.Cluster{View: f.Cluster.View, Past: f.Cluster.Past}, time.Minute, 0)}
-	return r
-}
-
-// Keys change once the list has begun to be sent. The second time, tombstones may have been collected by then.
-func TestAListThatIsTooLongForMemoryTakesChangedKeysFromHistory(t *testing.T) {
+// Keys change once the list has begun to be sent.
+func TestAListThatIsTooLongForMemoryShowsNoLaterWrite(t *testing.T) {
 	tier.CI(t)
 	for _, query := range []string{"?recurse", "?keys", "?keys&separator=/"} {
 		for _, pause := range []time.Duration{time.Millisecond, time.Minute} {
@@ -175,7 +161,7 @@ func TestAListThatIsTooLongForMemoryTakesChangedKeysFromHistory(t *testing.T) {
 				f.Fill(numbered("%04d"+strings.Repeat("k", 60), 2*kv.PageSize)...)
 				f.Fill("x/1", "y/1", "y/2", "z")
 				f.Seed(record.Record{Key: "zz", Value: make([]byte, 5000)})
-				r := withHistory(t, f)
+				r := withMemory(t, f, 400<<10)
 				want := do(r, "GET", query, "")
 				got := &changingWriter{ResponseRecorder: httptest.NewRecorder(), change: func() {
 					time.Sleep(pause)
@@ -185,7 +171,7 @@ func TestAListThatIsTooLongForMemoryTakesChangedKeysFromHistory(t *testing.T) {
 					time.Sleep(pause)
 				}}
 				r.ServeHTTP(got, httptest.NewRequest("GET", "/v1/kv/"+query, nil))
-				if got.Code != 200 || got.Body.String() != want.Body.String() || got.Header().Get(httpapi.UnorderedHeader) != "" {
+				if got.Code != 200 || got.Body.String() != want.Body.String() {
 					t.Errorf("%s: %d %v, with the end %s", query, got.Code, got.Header(), got.Body.String()[max(got.Body.Len()-400, 0):])
 				}
 				if after := do(r, "GET", query, "").Body.String(); !strings.Contains(after, `"w/`) || strings.Contains(after, `"x/`) {
@@ -196,57 +182,22 @@ func TestAListThatIsTooLongForMemoryTakesChangedKeysFromHistory(t *testing.T) {
 	}
 }
 
-// Otherwise the pass would keep a hash of each record, however many tombstones the folder has.
-func TestAPassEndsOnceItIsNeitherQuietNorShortEnoughForAHold(t *testing.T) {
+func TestNamesAreReadOnceIfTheyFitInFrontCoding(t *testing.T) {
 	tier.CI(t)
-	synctest.Test(t, func(t *testing.T) {
-		const pages = 10
-		f := clustertest.NewStore(t)
-		f.Fill(numbered("k%05d", pages*kv.PageSize)...)
-		lists := 0
-		f.Before(func(op clustertest.Op, _ string) error {
-			if op == clustertest.List {
-				lists++
-				time.Sleep(100 * time.Millisecond)
-				f.Fill("k00000")
-			}
-			return nil
-		})
-		err := kv.Repeat(t.Context(), f, false, func(from kv.Reader) error { return kv.Scanner{From: from}.DryRun(t.Context()) })
-		if !errors.Is(err, kv.ErrTooLong) || lists > pages/2 {
-			t.Errorf("Repeat = %v after %d lists, want ErrTooLong after a few", err, lists)
-		}
-	})
-}
-
-// A countedHistory counts the keys whose old records are read.
-type countedHistory struct {
-	coordinator.History
-	keys *atomic.Int64
-}
-
-func (h countedHistory) Records(ctx context.Context, keys []string, at record.Version, largest int) ([]record.Record, error) {
-	h.keys.Add(int64(len(keys)))
-	return h.History.Records(ctx, keys, at, largest)
-}
-
-func TestTheSecondPassOverNamesNeedsHistoryOnlyWithoutFingerprints(t *testing.T) {
-	tier.CI(t)
-	for memory, wantsHistory := range map[int64]bool{400 << 10: false, 80 << 10: true} {
+	for memory, readsTwice := range map[int64]bool{400 << 10: false, 80 << 10: true} {
 		synctest.Test(t, func(t *testing.T) {
-			f, keys := clustertest.NewStore(t), numbered("%05d"+strings.Repeat("k", 20), 10*kv.PageSize)
+			f, keys := clustertest.NewStore(t), numbered("%05d"+strings.Repeat("k", 5), 10*kv.PageSize)
 			f.Fill(keys...)
-			r, history := withMemory(t, f, memory), countedHistory{withHistory(t, f).History, new(atomic.Int64)}
-			r.History = history
+			var lists *atomic.Int64
 			w := &changingWriter{ResponseRecorder: httptest.NewRecorder(), change: func() {
 				time.Sleep(time.Millisecond)
 				f.Fill(keys[9000], keys[9001]+"new")
 				f.Remove(keys[9002])
+				lists = beforeCall(f, clustertest.List, 0, nil)
 			}}
-			r.ServeHTTP(w, httptest.NewRequest("GET", "/v1/kv/?keys", nil))
-			if got := keysIn(t, w.Body.Bytes()); !slices.Equal(got, keys) || history.keys.Load() > 0 != wantsHistory {
-				t.Errorf("with %d bytes, the list has %d of %d keys, and has looked for %d in history",
-					memory, len(got), len(keys), history.keys.Load())
+			withMemory(t, f, memory).ServeHTTP(w, httptest.NewRequest("GET", "/v1/kv/?keys", nil))
+			if got := keysIn(t, w.Body.Bytes()); !slices.Equal(got, keys) || (lists.Load() > 0) != readsTwice {
+				t.Errorf("with %d bytes, the list has %d of %d keys, and has read %d pages again", memory, len(got), len(keys), lists.Load())
 			}
 		})
 	}
@@ -268,7 +219,7 @@ func TestALongListHasTheWriteOfAClockThatIsAhead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := clustertest.NewStore(t)
 		f.Fill(numbered("%04d"+strings.Repeat("k", 60), 2*kv.PageSize)...)
-		r := withHistory(t, f)
+		r := withMemory(t, f, 400<<10)
 		putAhead(t, f, "z")
 		if w := do(r, "GET", "?keys", ""); !strings.Contains(w.Body.String(), `"z"`) {
 			t.Errorf("the list is %d, and lacks an acknowledged write", w.Code)

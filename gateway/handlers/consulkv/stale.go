@@ -59,8 +59,7 @@ func mayReadAgain(w http.ResponseWriter, err error) bool {
 	if !errors.Is(err, authz.ErrQuorumUnavailable) && !errors.Is(err, coordinator.ErrHasQuorum) || httpapi.Begun(w) {
 		return false
 	}
-	for _, name := range []string{staleHeader, httpapi.UnorderedHeader, "X-Consul-NextToken",
-		"X-Consul-Results-Filtered-By-Acls"} {
+	for _, name := range []string{staleHeader, "X-Consul-NextToken", "X-Consul-Results-Filtered-By-Acls"} {
 		w.Header().Del(name)
 	}
 	return true
@@ -75,9 +74,6 @@ func (s *server) readFromLastReplicas(w http.ResponseWriter, r *http.Request, or
 	} else if err = s.checkList(w, r, &q); err == nil {
 		// The same keys count for the index as in list.
 		firstOnly := q.separator() != "" && (s.watcher.HasCache() || q.index == 0) && !q.seesRollout()
-		if !q.Has("keys") {
-			w.Header().Set(httpapi.UnorderedHeader, "true")
-		}
 		err = s.newLister(r, &q, firstOnly, authz.Folder{}).stream(w)
 	}
 	if _, stale := q.bound.Age(); stale {

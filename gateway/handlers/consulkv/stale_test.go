@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"ringkv/gateway/core/coordinator"
-	"ringkv/gateway/httpapi"
 	"ringkv/hashring/protocol/record"
 	"ringkv/integration/harness/clustertest"
 )
@@ -81,8 +80,7 @@ func TestAKeyThatIsPendingAtTheLastReplicaIsAsOldAsItsTransaction(t *testing.T) 
 		for _, path := range []string{"app/b?stale", "app/?recurse&stale"} {
 			w := getRecorded(r, "/v1/kv/"+path)
 			age, _ := strconv.ParseInt(w.Header().Get("X-Consul-LastContact"), 10, 64)
-			if !strings.Contains(w.Body.String(), `"b2xk"`) || age < time.Since(began).Milliseconds() ||
-				(w.Header().Get(httpapi.UnorderedHeader) != "") != strings.Contains(path, "recurse") {
+			if !strings.Contains(w.Body.String(), `"b2xk"`) || age < time.Since(began).Milliseconds() {
 				t.Errorf("%s gets %d %v %s", path, w.Code, w.Header(), w.Body)
 			}
 		}

@@ -38,7 +38,7 @@ func TestAListLongerThanMemoryIsWhole(t *testing.T) {
 	f.Fill(keys...)
 	for _, path := range []string{"dir/?keys", "dir/?recurse", "dir/?keys&separator=/"} {
 		want := do(withMemory(t, f, 64<<20), "GET", path, "")
-		for _, bytes := range []int64{80 << 10, 400 << 10} { // without all fingerprints, and with them
+		for _, bytes := range []int64{80 << 10, 400 << 10} { // with a tail of names, and without
 			r := withMemory(t, f, bytes)
 			got := do(r, "GET", path, "")
 			if n := len(keysIn(t, got.Body.Bytes())); n != len(keys) || got.Body.String() != want.Body.String() ||
@@ -56,7 +56,7 @@ func TestAListLongerThanMemoryIsWhole(t *testing.T) {
 	}
 }
 
-// Keys come and go between the two passes, and there is no history.
+// Keys come and go between the two passes.
 func TestTheTailHasOnlyWhatTheIndexCounts(t *testing.T) {
 	tier.CI(t)
 	f, keys := clustertest.NewStore(t), numbered("%05d", 12*kv.PageSize)
@@ -66,13 +66,13 @@ func TestTheTailHasOnlyWhatTheIndexCounts(t *testing.T) {
 		f.Remove("11999")
 	}}
 	withMemory(t, f, 300<<10).ServeHTTP(w, httptest.NewRequest("GET", "/v1/kv/?keys", nil))
-	if got := keysIn(t, w.Body.Bytes()); !slices.Equal(got, keys[:len(keys)-1]) || w.Header().Get(httpapi.UnorderedHeader) == "" {
-		t.Errorf("%d keys and the headers %v, want those of the first pass that are left, and a warning", len(got), w.Header())
+	if got := keysIn(t, w.Body.Bytes()); !slices.Equal(got, keys) {
+		t.Errorf("the list has %d keys, want those of the first pass", len(got))
 	}
 }
 
-// Half of the memory has room for the fingerprints of 130,000 names. The lists have 48,000.
-func TestHeadsLeaveRoomForFingerprints(t *testing.T) {
+// The names of all lists don't fit into memory together.
+func TestConcurrentLongListsHaveOnlyWhatTheirIndexesCount(t *testing.T) {
 	tier.CI(t)
 	synctest.Test(t, func(t *testing.T) {
 		f := clustertest.NewStore(t)

@@ -25,7 +25,10 @@ const (
 	// still write a key that the export has passed, and then one that it has yet to read. The delay
 	// also covers a gateway whose clock is behind by that much.
 	exportDelay = 500 * time.Millisecond
-	// racePause is how soon an export looks again at a line that no majority has: see historyquery.RaceTime.
+	// raceTime is how long after its timestamp a write may still turn out to have lost a race. For so long, an export waits
+	// for a line that no majority has.
+	raceTime = 5 * time.Second
+	// racePause is how soon an export looks again at a line that no majority has: see raceTime.
 	racePause = 100 * time.Millisecond
 )
 
@@ -81,7 +84,7 @@ func (r exportReader) Get(ctx context.Context, key string, _ coordinator.ReadOpt
 // readSettled is ReadCut, once no write of the page can lose a race any more.
 func (r exportReader) readSettled(ctx context.Context, q asof.Query) ([]asof.Line, *asof.Place, error) {
 	future := ctx.Value(timeKey{}).(pastRequest).future
-	young, began := r.router.Now().Add(-historyquery.RaceTime), time.Now()
+	young, began := r.router.Now().Add(-raceTime), time.Now()
 	for {
 		q.Young = record.At(young.Add(time.Since(began)))
 		lines, next, err := ReadCut(ctx, r.source, q, future)

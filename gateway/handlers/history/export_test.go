@@ -85,7 +85,7 @@ func TestAnExportWaitsForAWriteThatMayLose(t *testing.T) {
 			return nil
 		})
 		w := ask(serveFrom(t, source, nil), fmt.Sprintf("GET /at/%d/export", at.Unix()))
-		if took := time.Since(at); w.Code != 200 || took < historyquery.RaceTime || took > historyquery.RaceTime+racePause {
+		if took := time.Since(at); w.Code != 200 || took < raceTime || took > historyquery.RaceTime+racePause {
 			t.Errorf("%d %s, after %v", w.Code, w.Body, took)
 		}
 	})

@@ -10,6 +10,7 @@
 package list
 
 import (
+	"context"
 	"errors"
 	"net/http"
 
@@ -65,17 +66,18 @@ func (s *server) serve(w http.ResponseWriter, r *http.Request) error {
 		mem.Close()
 		l = &lister{request: req, client: client, hasOldCopies: hasOldCopies,
 			page: &page{withValues: req.values, mem: mem, fetcher: from.NewFetcher(mem, authz.FetchOptions{})}}
-		return s.router.Values().ReadList(ctx, req.folder, func() (names, bytes int, err error) {
-			err = l.fill(ctx, from)
-			return l.page.names, l.page.size(), err
-		})
+		return l.fill(ctx, from)
 	}
-	err = store.Repeat(ctx, true, read)
-	if errors.Is(err, kv.ErrTooLong) {
-		if store, err = s.router.LongList(ctx, w.Header(), store, req.folder); err == nil {
-			err = read(store)
+	err = s.router.Values().ReadList(ctx, req.folder, func() (names, bytes int, err error) {
+		err = store.ReadOnce(true, read)
+		if errors.Is(err, kv.ErrNeedsSnapshot) {
+			err = s.readSnapshot(ctx, store, req.folder, read)
 		}
-	}
+		if l == nil {
+			return 0, 0, err
+		}
+		return l.page.names, l.page.size(), err
+	})
 	if err != nil {
 		return err
 	}
@@ -86,4 +88,14 @@ func (s *server) serve(w http.ResponseWriter, r *http.Request) error {
 		return folderDenied
 	}
 	return httpapi.RawJSON(w, http.StatusOK, p.body((l.filtered || folderDenied != nil) && !client.Anonymous()))
+}
+
+// readSnapshot calls read with a snapshot of a folder.
+func (s *server) readSnapshot(ctx context.Context, store *authz.Reader, folder string, read func(*authz.Reader) error) error {
+	from, release, err := store.AtSnapshot(ctx, kv.Tree{Prefix: folder, Values: true}, s.router.Values().OpenFor(ctx))
+	defer release()
+	if err != nil {
+		return err
+	}
+	return read(from)
 }

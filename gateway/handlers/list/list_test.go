@@ -260,8 +260,9 @@ func TestClientsWithoutValidToken(t *testing.T) {
 // A meter counts what a list reads. It can drop keys from the pages, as migration.Owned does.
 type meter struct {
 	kv.Reader
-	drop          string // a prefix, or empty for none
-	scans, listed int
+	drop            string // a prefix, or empty for none
+	scans, listed   int
+	scansOfSnapshot int
 }
 
 func (m *meter) List(ctx context.Context, prefix, after string, limit int, opt coordinator.ReadOptions) (
@@ -269,6 +270,9 @@ func (m *meter) List(ctx context.Context, prefix, after string, limit int, opt c
 ) {
 	page, err := m.Reader.List(ctx, prefix, after, limit, opt)
 	m.scans, m.listed = m.scans+1, m.listed+len(page.Keys)
+	if opt.Snapshot != nil && len(page.Keys) > 0 {
+		m.scansOfSnapshot++
+	}
 	page.Keys = slices.DeleteFunc(page.Keys, func(k coordinator.Listed) bool {
 		return m.drop != "" && strings.HasPrefix(k.Key, m.drop)
 	})
@@ -320,9 +324,9 @@ func TestWorkOfAPage(t *testing.T) {
 	t.Run("a page ends in a long run of keys that don't show", func(t *testing.T) {
 		m := &meter{Reader: store, drop: "b/"}
 		h := newRouter(t, m)
-		if body := get(h, "/list/?recursive&limit=5&after=a/1098").Body.String(); m.scans != maxScans ||
+		if body := get(h, "/list/?recursive&limit=5&after=a/1098").Body.String(); m.scansOfSnapshot != maxScans ||
 			!strings.HasSuffix(body, `"next":"a/1099"}`) {
-			t.Errorf("%s took %d scans", body, m.scans)
+			t.Errorf("%s took %d scans of a snapshot", body, m.scansOfSnapshot)
 		}
 		if body := get(h, "/list/?recursive&limit=20&after=a/1099").Body.String(); !strings.Contains(body, "c/0000") {
 			t.Errorf("the next page is %s", body)

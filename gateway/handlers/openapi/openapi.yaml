@@ -705,8 +705,7 @@ paths:
       tags: [backup]
       summary: Export keys
       description: >-
-        An export is a snapshot, unless it has the header `Ringkv-Unordered`: one of over 1 MiB needs history for that.
-        To resume an export, send the key of the last complete line as `after`. The token must be
+        An export is a snapshot. To resume one, send the key of the last complete line as `after`. The token must be
         allowed to read all keys with the prefix.
       parameters:
         - $ref: '#/components/parameters/prefix'

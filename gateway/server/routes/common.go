@@ -54,9 +54,6 @@ func MountCommon(router *httpapi.Router, c Common) *authz.Store {
 		api.Migration = c.Migration
 		owned = lockholders.NewChecker(c.Sessions, c.Store, router.Now).Wrap(c.Migration.Owned())
 	}
-	if c.Nodes.Past != nil {
-		router.History = historyquery.ForLists{Source: c.resolvedHistory(), Now: func() time.Time { return router.Now() }}
-	}
 	store := authz.NewStore(owned)
 	httpapi.MountKV(router, store, c.Limits) // must come first: it creates the memory budget that all routes use
 	consulkv.Mount(router, authz.NewConsulStore(c.Store), authz.NewWatcher(c.Watcher, c.Watcher), api)

@@ -45,6 +45,9 @@ const okWithParts = 0x20 | OK
 // okAndOld is sent in place of OK for Response.IsOld. Only a request with AsksAge gets it.
 const okAndOld = okWithParts + 1
 
+// okWithSnapshot is sent in place of OK if SlotReport.Snapshot follows.
+const okWithSnapshot = okAndOld + 1
+
 // response names the fields of resp. Record.Key isn't one, since the asker knows it.
 func (c *codec) response(resp *Response) {
 	status := uint8(resp.Status)
@@ -52,6 +55,8 @@ func (c *codec) response(resp *Response) {
 		status = uint8(okWithParts)
 	} else if resp.Status == OK && resp.IsOld {
 		status = uint8(okAndOld)
+	} else if resp.Status == OK && resp.Report != nil && resp.Report.Snapshot != nil {
+		status = uint8(okWithSnapshot)
 	}
 	if resp.DiskFull {
 		status |= diskFullBit
@@ -99,6 +104,12 @@ func (c *codec) response(resp *Response) {
 		}
 		if hasReport {
 			resp.Report = new(SlotReport)
+		}
+	}
+	if hasReport && Status(status&^statusBits) == okWithSnapshot {
+		c.snapshotReport(optional(c, &resp.Report.Snapshot))
+		if c.reading {
+			resp.Status = OK
 		}
 	}
 	if hasReport {

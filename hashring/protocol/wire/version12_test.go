@@ -244,7 +244,7 @@ func TestVersion12HasNoOtherFlags(t *testing.T) {
 func TestEachOperationAndFieldIsPinned(t *testing.T) {
 	ops, isSet := map[Op]bool{}, map[string]bool{"wire.Request.Brief": true} // which isn't sent
 	for _, ofVersion13 := range []string{"Request.Volatile", "Request.ValueFrom", "Request.Parts", "Response.Parts",
-		"ListOptions.Deletions", "SlotReport.Deletions"} {
+		"ListOptions.Deletions", "SlotReport.Deletions", "ListOptions.Snapshot", "SlotReport.Snapshot"} {
 		isSet["wire."+ofVersion13] = true
 	}
 	for _, x := range exchangesV12 {

@@ -97,7 +97,7 @@ func (s *Survey) sumUp() *totals {
 	}
 	for ; t.answers < len(s.answers); t.answers++ {
 		a := s.answers[t.answers]
-		var inSync slotSet
+		var inSync hashring.SlotSet
 		placed := present.holders().slots[a.Node]
 		if a.Same && placed != nil {
 			inSync = *placed
@@ -106,9 +106,9 @@ func (s *Survey) sumUp() *totals {
 			if h.Slot >= hashring.Slots {
 				break
 			}
-			inSync.remove(h.Slot)
-			if placed != nil && placed.has(h.Slot) && isInSync(h, s.View.ReplicaSet(h.Slot)) {
-				inSync.add(h.Slot)
+			inSync.Remove(h.Slot)
+			if placed != nil && placed.Has(h.Slot) && isInSync(h, s.View.ReplicaSet(h.Slot)) {
+				inSync.Add(h.Slot)
 			}
 			if h.Promised > 0 || h.Whole {
 				t.reported[h.Slot] = t.reported[h.Slot].with(h)
@@ -164,7 +164,7 @@ func (s *Survey) Spare() int {
 // UncoveredSlots returns the slots of which too little is known. It fills s.elsewhere.
 func (s *Survey) UncoveredSlots() (open []int) {
 	s.plain, s.elsewhere = false, map[int]*placement.ReplicaSet{}
-	for slot := range s.sumUp().inSync.full().missing(0) {
+	for slot := range s.sumUp().inSync.full().Missing(0) {
 		if !s.only(slot) {
 			continue
 		}
@@ -179,7 +179,7 @@ func (s *Survey) UncoveredSlots() (open []int) {
 // IsCovered reports whether UncoveredSlots returns none, and has called it if so. It may be called after each answer,
 // since it stops at the first uncovered slot, and begins there the next time.
 func (s *Survey) IsCovered() bool {
-	for s.open = range s.sumUp().inSync.full().missing(s.open) {
+	for s.open = range s.sumUp().inSync.full().Missing(s.open) {
 		if s.isOpen(s.open) {
 			return false
 		}
@@ -221,8 +221,8 @@ func (s *Survey) Unasked(asked map[string]bool) (nodes []placement.Replica) {
 			continue
 		}
 		for _, n := range s.locate([]string{identity}) {
-			for slot := range s.sumUp().inSync.full().missing(0) {
-				if ever.slots[identity].has(slot) && s.isOpen(slot) {
+			for slot := range s.sumUp().inSync.full().Missing(0) {
+				if ever.slots[identity].Has(slot) && s.isOpen(slot) {
 					nodes = append(nodes, n)
 					break
 				}

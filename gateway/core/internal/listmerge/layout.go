@@ -31,7 +31,7 @@ type generation struct {
 // holdings are nodes with their slots.
 type holdings struct {
 	identities []string
-	slots      map[string]*slotSet
+	slots      map[string]*hashring.SlotSet
 }
 
 func (ls *Layouts) of(view *placement.View) *layout {
@@ -65,14 +65,14 @@ func (ls *Layouts) of(view *placement.View) *layout {
 // holdersOf returns a function that finds the nodes of each slot's sets at its first call.
 func holdersOf(sets func(slot int) []*placement.ReplicaSet) func() *holdings {
 	return sync.OnceValue(func() *holdings {
-		h := &holdings{slots: map[string]*slotSet{}}
+		h := &holdings{slots: map[string]*hashring.SlotSet{}}
 		for slot := range hashring.Slots {
 			for _, set := range sets(slot) {
 				for _, identity := range set.Nodes {
 					if h.slots[identity] == nil {
-						h.identities, h.slots[identity] = append(h.identities, identity), new(slotSet)
+						h.identities, h.slots[identity] = append(h.identities, identity), new(hashring.SlotSet)
 					}
-					h.slots[identity].add(slot)
+					h.slots[identity].Add(slot)
 				}
 			}
 		}
@@ -150,7 +150,7 @@ func (s *Survey) haveOfEachSlot(g generation, need int, has func(identity string
 			counts.add(holders.slots[identity])
 		}
 	}
-	for slot := range counts.full().missing(0) {
+	for slot := range counts.full().Missing(0) {
 		if s.only(slot) {
 			return false
 		}
