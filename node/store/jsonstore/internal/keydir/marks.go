@@ -10,9 +10,9 @@ import (
 // This file remembers why a record is Marked, so that a list of names needn't read it:
 //
 //	written by                                         has              memory
-//	a transaction of several keys                      an empty Lock    a byte
+//	a transaction of several keys, a mirror            an empty Lock    a byte
 //	an acquisition or a release                        another Lock     a byte
-//	a ballot that stores the value again, a new TTL    an Origin        a byte, and an entry of table.origins
+//	a failed compare-and-set, a new TTL                an Origin        a byte, and an entry of table.origins
 //	an open promise, a reservation, a pending write    is unsettled     a byte, and a ref in keyOrder.unsettled
 //
 // A hint only has a bit for the first row. After a start, the other rows are markUnread until the store has read their lines.

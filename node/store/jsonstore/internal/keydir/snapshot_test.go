@@ -208,25 +208,24 @@ func TestPruneMovesKeysBelowASnapshot(t *testing.T) {
 func BenchmarkSnapshot(b *testing.B) {
 	x := orderedIndex(b)
 	write := func() { put(x, 1, record.Record{Key: "dir/500"}) }
-	b.Run("write alone", func(b *testing.B) {
-		for b.Loop() {
-			write()
-		}
-	})
+	run := func(name string, do func()) {
+		b.Run(name, func(b *testing.B) {
+			b.ReportAllocs()
+			began := cpuTime(b)
+			for b.Loop() {
+				do()
+			}
+			b.ReportMetric(float64(cpuTime(b)-began)/float64(b.N), "cpu-ns/op")
+		})
+	}
+	run("write alone", write)
 	for i := range 1024 {
 		x.Snapshot(fmt.Sprint("dir/", i, "/"))
 	}
-	b.Run("write", func(b *testing.B) {
-		for b.Loop() {
-			write()
-		}
-	})
-	b.Run("open, write and close", func(b *testing.B) {
-		b.ReportAllocs()
-		for b.Loop() {
-			s := x.Snapshot("dir/700/")
-			write()
-			s.Close()
-		}
+	run("write", write)
+	run("open, write and close", func() {
+		s := x.Snapshot("dir/700/")
+		write()
+		s.Close()
 	})
 }
