@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
+	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/core/kv"
 	"ringkv/gateway/core/ownership"
-	"ringkv/gateway/httpapi"
 	"ringkv/hashring/protocol/record"
 	"ringkv/integration/harness/clustertest"
 	"ringkv/integration/harness/tier"
@@ -180,31 +180,49 @@ func (r *hookedRecorder) Write(b []byte) (int, error) {
 	return r.ResponseRecorder.Write(b)
 }
 
-// Without history, the rest of the list would lack the keys that the release has deleted.
-func TestALongListThatIsNoSnapshotFailsAtARelease(t *testing.T) {
-	tier.CI(t)
+// withReleaseDuring has app/ move to Consul, and its keys deleted, once a long response has begun.
+func withReleaseDuring(t *testing.T, path string, check func(w *httptest.ResponseRecorder, keys int, isAborted bool)) {
 	withApp(t, func(w *world, a, _ *gateway) {
 		a.ok(adoptApp)
 		w.folderCache = 64 << 10
 		b := w.gateway("*")
-		keys := make([]string, 12*kv.PageSize)
+		keys := make([]string, 6*kv.PageSize)
 		for i := range keys {
-			keys[i] = fmt.Sprint("app/", i)
+			keys[i] = fmt.Sprint("app/long/", i)
 		}
 		w.inRingkv("1", keys...)
-		b.router.History = nil
-		if err := b.router.Values().Take(64<<20 - 300<<10); err != nil {
+		if err := b.router.Values().Take(64<<20 - 600<<10); err != nil {
 			t.Fatal(err)
 		}
 		response := &hookedRecorder{httptest.NewRecorder(), func() {
 			w.editTable(a, func(t *ownership.Table) { t.Folders["app/"] = ownership.Entry{In: ownership.Consul, Turn: 2} })
+			if _, err := w.nodes.DeleteTree(w.t.Context(), coordinator.TreeDeletion{Prefix: "app/"}); err != nil {
+				t.Error(err)
+			}
 		}}
 		defer func() {
 			err, _ := recover().(error)
-			if !errors.Is(err, http.ErrAbortHandler) || response.Header().Get(httpapi.UnorderedHeader) == "" {
-				t.Errorf("the list ends with %v, and has the headers %v", err, response.Header())
-			}
+			check(response.ResponseRecorder, len(keys), errors.Is(err, http.ErrAbortHandler))
 		}()
-		b.router.ServeHTTP(response, httptest.NewRequestWithContext(w.t.Context(), "GET", "http://localhost/v1/kv/app/?recurse", nil))
+		b.router.ServeHTTP(response, httptest.NewRequestWithContext(w.t.Context(), "GET", "http://localhost"+path, nil))
+	})
+}
+
+func TestALongListOutlastsARelease(t *testing.T) {
+	tier.CI(t)
+	withReleaseDuring(t, "/v1/kv/app/long/?recurse", func(w *httptest.ResponseRecorder, keys int, isAborted bool) {
+		if got := strings.Count(w.Body.String(), `"Key"`); isAborted || got != keys {
+			t.Errorf("the list has %d of %d keys; aborted: %v", got, keys, isAborted)
+		}
+	})
+}
+
+// The rest of the export would lack the keys that are Consul's by then.
+func TestALongExportFailsAtARelease(t *testing.T) {
+	tier.CI(t)
+	withReleaseDuring(t, "/export?prefix=app/long/", func(w *httptest.ResponseRecorder, keys int, isAborted bool) {
+		if !isAborted {
+			t.Errorf("the export ends with %d, and %d of %d keys", w.Code, strings.Count(w.Body.String(), "\n"), keys)
+		}
 	})
 }

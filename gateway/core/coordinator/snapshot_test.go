@@ -443,12 +443,18 @@ func TestASnapshotShowsOnlyStatesThatExisted(t *testing.T) {
 					write()
 				}
 			})
-			running.Go(func() { s.disturbNodes(rand.New(rand.NewPCG(seed, 2)), &stops) })
+			moves := seed%4 == 3
+			running.Go(func() { s.disturbNodes(rand.New(rand.NewPCG(seed, 2)), moves, &stops) })
+			failures := 0
 			for range 8 {
 				least, snapshot := written.Load()-1, coordinator.NewSnapshot("f/")
 				got, err := readSnapshot(s.t.Context(), s.reader, coordinator.ReadOptions{Snapshot: snapshot, Values: true},
 					func() { time.Sleep(5 * time.Millisecond) })
 				snapshot.Close()
+				if moves && errors.Is(err, coordinator.ErrQuorumUnavailable) && failures < 2 { // a moving slot may need the dead node
+					failures++
+					continue
+				}
 				var writes []int64
 				for _, value := range got {
 					n, _ := strconv.ParseInt(value, 10, 64)
@@ -464,10 +470,10 @@ func TestASnapshotShowsOnlyStatesThatExisted(t *testing.T) {
 	}
 }
 
-// disturbNodes has one node stall or restart now and then. On six nodes, it also moves slots.
-func (s *snapshotTest) disturbNodes(rng *rand.Rand, stops *atomic.Bool) {
+// disturbNodes has one node stall or restart now and then. If it moves, its slots go to the other nodes.
+func (s *snapshotTest) disturbNodes(rng *rand.Rand, moves bool, stops *atomic.Bool) {
 	victim := s.ids[rng.IntN(len(s.ids))]
-	if len(s.ids) > 3 && rng.IntN(2) == 0 {
+	if moves {
 		s.moveTo(slices.DeleteFunc(slices.Clone(s.ids), func(id string) bool { return id == victim })...)
 	}
 	for !stops.Load() {

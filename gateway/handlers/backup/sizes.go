@@ -54,7 +54,7 @@ func (s *server) sizes(w http.ResponseWriter, r *http.Request) error {
 // Consul's keys. Invalid names are left to eachRecord too, which reports their errors.
 func (e *exporter) canUseSums() bool {
 	valid := func(name string) bool { return name == "" || keyname.Check(name) == nil }
-	return !e.oldCopies && valid(e.prefix.Name()) && valid(e.after)
+	return len(e.inConsul) == 0 && valid(e.prefix.Name()) && valid(e.after)
 }
 
 // sum adds all keys to t, from the nodes' sums wherever those are valid.

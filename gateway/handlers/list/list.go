@@ -48,7 +48,7 @@ func (s *server) serve(w http.ResponseWriter, r *http.Request) error {
 	if folderDenied != nil && !authz.IsDenied(folderDenied) {
 		return folderDenied
 	}
-	hasOldCopies, err := s.router.NoteLeftOut(w, r, req.folder)
+	inConsul, err := s.router.NoteLeftOut(w, r, req.folder)
 	if err != nil {
 		return err
 	}
@@ -64,7 +64,7 @@ func (s *server) serve(w http.ResponseWriter, r *http.Request) error {
 	var l *lister
 	read := func(from *authz.Reader) error {
 		mem.Close()
-		l = &lister{request: req, client: client, hasOldCopies: hasOldCopies,
+		l = &lister{request: req, client: client, hasOldCopies: len(inConsul) > 0,
 			page: &page{withValues: req.values, mem: mem, fetcher: from.NewFetcher(mem, authz.FetchOptions{})}}
 		return l.fill(ctx, from)
 	}
