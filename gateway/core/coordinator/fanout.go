@@ -53,6 +53,11 @@ func (f *fanOut) send(id, addr string, req *wire.Request) {
 func (f *fanOut) gather(enough func(stalled bool, waited time.Duration) result) result {
 	began, replies, tick := time.Now(), 0, time.NewTicker(listTick)
 	defer tick.Stop()
+	defer func() {
+		if time.Since(began) >= listTick {
+			f.noteLateNodes()
+		}
+	}()
 	network := f.o.listTrip() // a near reply doesn't make the far ones late
 	f.lateAfter, f.heard = 5*listSlow+network, began
 	for late := false; ; {
@@ -65,16 +70,16 @@ func (f *fanOut) gather(enough func(stalled bool, waited time.Duration) result) 
 		}
 		select {
 		case reply := <-f.replies:
-			if time.Since(began) >= listTick {
-				f.noteLateNodes()
+			f.heard = time.Now()
+			if f.heard.Sub(began) >= listTick {
+				f.noteLateNode(reply.Node)
 			}
-			if f.heard = time.Now(); replies < f.pending {
+			if replies < f.pending {
 				f.lateAfter = max(2*f.heard.Sub(began), 2*network)
 			}
 			replies++
 			f.handleReply(reply)
 		case <-tick.C:
-			f.noteLateNodes()
 			late = len(f.replies) == 0 && time.Since(began) >= f.lateAfter
 		case <-f.o.ctx.Done():
 			return gaveUp

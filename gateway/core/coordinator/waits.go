@@ -56,3 +56,12 @@ func (f *fanOut) noteLateNodes() {
 		reqtrace.Waited(f.o.ctx, reqtrace.Node(asked.node), asked.at)
 	}
 }
+
+// noteLateNode is noteLateNodes for one node. Noting all of them at each reply would take a square of the cluster's size.
+func (f *fanOut) noteLateNode(node string) {
+	for _, asked := range f.awaited {
+		if asked.node == node {
+			reqtrace.Waited(f.o.ctx, reqtrace.Node(node), asked.at)
+		}
+	}
+}

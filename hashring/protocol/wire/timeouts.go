@@ -10,16 +10,17 @@ import (
 
 // A call is one Send that has yet to get its Reply.
 type call struct {
-	id       uint64
-	req      *Request
-	to       chan<- Reply
-	deadline time.Time
-	since    time.Time // listening time at which the timeout loop first saw the call
-	size     int       // size of req in bytes
-	weight   int       // how much of the send window the call takes
-	left     bool      // some of its bytes may have been given to the kernel
-	held     bool      // the node has said that the call waits for a hold
-	start    int       // offset of the call in the writer's batch
+	id          uint64
+	req         *Request
+	to          chan<- Reply
+	deadline    time.Time
+	since       time.Time // listening time at which the timeout loop first saw the call
+	size        int       // size of req in bytes
+	weight      int       // how much of the send window the call takes
+	left        bool      // some of its bytes may have been given to the kernel
+	held        bool      // the node has said that the call waits for a hold
+	isShareable bool      // see Request.isShareable
+	start       int       // offset of the call in the writer's batch
 }
 
 // Only silentAfter follows the distance. The others are intervals, or far above any round trip.
@@ -140,6 +141,9 @@ func (n *peer) checkTimeouts(t tick) (busy, slow bool, used time.Time) {
 	}
 	if len(late) > 0 && len(n.queue) > 0 {
 		n.queue = slices.DeleteFunc(n.queue, func(c *call) bool { return !c.deadline.After(now) })
+		poll.Wake(n.wake)
+	}
+	if n.lingers {
 		poll.Wake(n.wake)
 	}
 	slow = n.judgeLocked(t, t.listening.Sub(oldest), t.listening.Sub(oldestForKey))
