@@ -69,8 +69,14 @@ var nodeFrontEnd = map[string]string{
 	"node/repair": "gateway/core",
 }
 
+// commandFixtures is a part of the command only because it imports that one's internal packages.
+const commandFixtures = "deploy/ringkv/internal/clitest"
+
 // layerOf returns the position in layers of a package, or -1. The layers gateway and hashring are one package each.
 func layerOf(dir string) int {
+	if dir == commandFixtures {
+		return slices.Index(layers, "integration")
+	}
 	return slices.IndexFunc(layers, func(layer string) bool {
 		return dir == layer || layer != "gateway" && layer != "hashring" && strings.HasPrefix(dir, layer+"/")
 	})
@@ -95,6 +101,40 @@ func TestImportsPointDown(t *testing.T) {
 					slices.Sorted(maps.Keys(nodeFrontEnd)))
 			case layerOf(imported) < layerOf(highest):
 				t.Errorf("%s imports %s, but may import nothing of gateway/ above %s", dir, imported, highest)
+			}
+		}
+	}
+}
+
+// commandLayers has the packages of deploy/ringkv from the top down, except for main. Those of one line don't import
+// each other.
+var commandLayers = []string{
+	"readcmd changecmd historycmd clustercmd backupcmd mirrorcmd migrationcmd",
+	"guards rollouts",
+	"keyspace",
+	"backups",
+	"cli plan mirror",
+	"client blobstore checkout waves",
+	"input",
+	"output",
+	"linediff",
+}
+
+func TestImportsPointDownWithinTheCommand(t *testing.T) {
+	const command = "deploy/ringkv/"
+	layerOf := func(dir string) int {
+		return slices.IndexFunc(commandLayers, func(line string) bool { return slices.Contains(strings.Fields(line), path.Base(dir)) })
+	}
+	for dir, p := range sourcePackages(t) {
+		if !strings.HasPrefix(dir, command) || dir == commandFixtures {
+			continue
+		}
+		if layerOf(dir) < 0 {
+			t.Errorf("%s is missing from commandLayers", dir)
+		}
+		for _, imported := range p.imports {
+			if strings.HasPrefix(imported, command) && layerOf(imported) <= layerOf(dir) {
+				t.Errorf("%s imports %s, which is in no lower layer of the command", dir, imported)
 			}
 		}
 	}

@@ -5,46 +5,23 @@ package main
 import (
 	"crypto/tls"
 	"encoding/pem"
-	"flag"
 	"fmt"
 	"io"
 	"log"
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"os/signal"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"ringkv/deploy/ringkv/internal/cli"
 	"ringkv/deploy/ringkv/internal/client"
+	"ringkv/deploy/ringkv/internal/clitest"
 	"ringkv/gateway/formats/keyfile"
-	"ringkv/integration/harness/tier"
 )
 
-// TestMain keeps the settings of the user's shell from the tests. Called as ringkv, the test binary
-// is that program, which saves linking it.
-func TestMain(m *testing.M) {
-	if filepath.Base(os.Args[0]) == "ringkv" {
-		main()
-	}
-	// The first Notify starts a goroutine of the runtime, which must not belong to a test in fake time.
-	interrupts := make(chan os.Signal, 1)
-	signal.Notify(interrupts, os.Interrupt)
-	signal.Stop(interrupts)
-	for _, variable := range os.Environ() {
-		name, _, _ := strings.Cut(variable, "=")
-		if strings.HasPrefix(name, "CONSUL_") || strings.HasPrefix(name, "AWS_") ||
-			name == "RINGKV_GATEWAY" || name == "TZ" {
-			_ = os.Unsetenv(name) // the name is valid
-		}
-	}
-	flag.Parse()
-	if *mirrorSeeds > 0 {
-		tier.Only(TestAMirrorUnderRandomFaults)
-	}
-	m.Run()
-}
+func TestMain(m *testing.M) { clitest.Main(m, start) }
 
 // newGateway returns a server whose export has its name, and the credentials that it got.
 func newGateway(t *testing.T, name string) *httptest.Server {
@@ -93,16 +70,14 @@ func TestConsulsVariables(t *testing.T) {
 	defer agent.Close()
 	secureAgent := httptest.NewTLSServer(notFound)
 	defer secureAgent.Close()
-	defer func(before string) { client.DefaultGateway = before }(client.DefaultGateway)
-	client.DefaultGateway = usual.Listener.Addr().String()
 	dead.Config.Handler = http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
 		panic(http.ErrAbortHandler)
 	})
 	dead.Start()
 	deadAgent := httptest.NewServer(dead.Config.Handler)
 	defer deadAgent.Close()
-	defer func(before []string) { client.AgentPorts = before }(client.AgentPorts)
-	client.AgentPorts = []string{deadAgent.URL[strings.LastIndex(deadAgent.URL, ":")+1:]}
+	defaults := client.Defaults{Gateway: usual.Listener.Addr().String(),
+		AgentPorts: []string{deadAgent.URL[strings.LastIndex(deadAgent.URL, ":")+1:]}}
 
 	dir, empty := t.TempDir(), filepath.Join(t.TempDir(), "empty")
 	ca := filepath.Join(dir, "ca.pem")
@@ -121,7 +96,7 @@ func TestConsulsVariables(t *testing.T) {
 	for name, s := range proxies {
 		defer s.Close()
 		names[name] = s.Listener.Addr().String()
-		client.AgentPorts = append(client.AgentPorts, s.URL[strings.LastIndex(s.URL, ":")+1:])
+		defaults.AgentPorts = append(defaults.AgentPorts, s.URL[strings.LastIndex(s.URL, ":")+1:])
 	}
 	const ssl = "CONSUL_HTTP_SSL=true "
 	const trusted = "RINGKV_GATEWAY=https://$SECURE CONSUL_CACERT=$CA "
@@ -161,7 +136,11 @@ func TestConsulsVariables(t *testing.T) {
 				name, value, _ := strings.Cut(variable, "=")
 				t.Setenv(name, os.Expand(value, func(name string) string { return names[name] }))
 			}
-			status, out, errs := ringkv("export")
+			var stdout, stderr strings.Builder
+			p := cli.ThisProcess(version)
+			p.Defaults = defaults
+			status := clitest.ExitStatus(t.Context(), p, []string{"export"}, &stdout, &stderr)
+			out, errs := stdout.String(), stderr.String()
 			if tt.err != "" {
 				out = strings.TrimSuffix(out, keyfile.IncompleteLine)
 			}

@@ -8,23 +8,25 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"ringkv/deploy/ringkv/internal/clitest"
 )
 
 // A proxy may lose its route before any request of a command. Its 404 must never pass for a missing key, an empty
 // folder or a node.
 func TestNoCommandBelievesThe404OfAProxy(t *testing.T) {
-	withCluster(t, smallCluster, func(t *testing.T, c testCluster) {
-		c.expect(0, "", "put", "app/a", "1")
-		c.expect(0, "", "put", "app//odd", "1")
+	clitest.WithCluster(t, clitest.SmallCluster, func(t *testing.T, c clitest.Cluster) {
+		c.Expect(0, "", "put", "app/a", "1")
+		c.Expect(0, "", "put", "app//odd", "1")
 		time.Sleep(time.Minute) // the history begins
 		files := t.TempDir()
 		if err := os.WriteFile(filepath.Join(files, "a"), []byte("1"), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		var left atomic.Int64 // requests until the route is lost
-		proxy := c.listen(8080, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		proxy := c.Listen(8080, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if left.Add(-1) >= 0 {
-				c.proxy().ServeHTTP(w, r)
+				c.Proxy().ServeHTTP(w, r)
 			} else if r.URL.Path == "/kv/app//odd" {
 				http.Error(w, `{"error":"Not Found"}`, http.StatusNotFound)
 			} else {
@@ -38,7 +40,7 @@ func TestNoCommandBelievesThe404OfAProxy(t *testing.T) {
 			words := strings.Fields(line)
 			for passed := int64(0); ; passed++ {
 				left.Store(passed)
-				status, out, errs := c.ringkv(append([]string{words[0], "-gateway", proxy}, words[1:]...)...)
+				status, out, errs := c.Ringkv(append([]string{words[0], "-gateway", proxy}, words[1:]...)...)
 				if left.Load() >= 0 {
 					break
 				}

@@ -11,7 +11,9 @@ import (
 	"strings"
 	"time"
 
+	"ringkv/deploy/ringkv/internal/cli"
 	"ringkv/deploy/ringkv/internal/client"
+	"ringkv/deploy/ringkv/mirrorcmd"
 	"ringkv/gateway/program/settings"
 )
 
@@ -26,10 +28,10 @@ var (
 	zshScript string
 )
 
-var completionCommand = command{
-	name: "completion", args: "SHELL", about: "prints the completion script for bash or zsh",
-	offline: true, run: printScript,
-	more: `
+var completionCommand = cli.Command{
+	Name: "completion", Args: "SHELL", About: "prints the completion script for bash or zsh",
+	Offline: true, Run: printScript,
+	More: `
   eval "$(ringkv completion bash)"    # in ~/.bashrc
   eval "$(ringkv completion zsh)"     # in ~/.zshrc, after compinit
 
@@ -38,13 +40,13 @@ command would use, one folder at a time, if at most 1000 names match. make insta
 the Debian package install both scripts where the shells find them.`,
 }
 
-func printScript(_ context.Context, c call) error {
-	script := map[string]string{"bash": bashScript, "zsh": zshScript}[c.arg()]
+func printScript(_ context.Context, c cli.Call) error {
+	script := map[string]string{"bash": bashScript, "zsh": zshScript}[c.Arg()]
 	if script == "" {
 		return &settings.UsageError{Problem: fmt.Sprintf("there is no completion for %q: name bash or zsh",
-			c.arg())}
+			c.Arg())}
 	}
-	_, err := io.WriteString(c.out, script)
+	_, err := io.WriteString(c.Out, script)
 	return err
 }
 
@@ -57,12 +59,12 @@ const (
 var errShellCompletesFiles = &settings.Exit{Status: 3}
 
 // complete prints the candidates for the last word of a line, in the form that a script documents.
-func complete(ctx context.Context, name, text string, out io.Writer) error {
+func complete(ctx context.Context, p cli.Program, name, text string, out io.Writer) error {
 	line := splitShellLine(text)
 	if line.redirected {
 		return errShellCompletesFiles
 	}
-	found, err := candidates(ctx, line.words, line.current)
+	found, err := candidates(ctx, p, line.words, line.current)
 	if err != nil {
 		return err
 	}
@@ -72,22 +74,22 @@ func complete(ctx context.Context, name, text string, out io.Writer) error {
 
 // candidates returns what may follow some words, the first of which is the program. It may include
 // words that don't begin with current.
-func candidates(ctx context.Context, words []string, current string) (found []string, err error) {
+func candidates(ctx context.Context, p cli.Program, words []string, current string) (found []string, err error) {
 	if len(words) < 2 {
 		for _, c := range commands {
-			found = append(found, c.name)
+			found = append(found, c.Name)
 		}
 		return append(found, "help", "-h", "-version"), nil
 	} else if len(words) == 2 && words[1] == "help" {
-		return candidates(ctx, words[:1], current)
+		return candidates(ctx, p, words[:1], current)
 	}
-	i := slices.IndexFunc(commands, func(c command) bool { return c.name == words[1] })
+	i := slices.IndexFunc(commands, func(c cli.Command) bool { return c.Name == words[1] })
 	if i < 0 {
 		return nil, nil
 	}
 	c, args := commands[i], words[2:]
-	flags, address, _ := c.newFlags()
-	positional, err := c.parse(flags, settings.FlagValues{}, args)
+	flags, _ := c.NewFlags(p)
+	positional, err := c.Parse(flags, settings.FlagValues{}, args)
 	isFlag := strings.HasPrefix(current, "-") && !slices.Contains(args, "--")
 	switch name, _, hasValue := strings.Cut(current, "="); {
 	case err != nil: // the last word may be a flag that lacks its value
@@ -102,16 +104,17 @@ func candidates(ctx context.Context, words []string, current string) (found []st
 		flags.VisitAll(func(f *flag.Flag) { found = append(found, dashes+f.Name) })
 		return found, nil
 	}
-	connect := func() (*client.Client, error) { return client.Connect(*address) }
-	switch name := c.argName(len(positional)); {
-	case c.name == "mirror" && name == "FOLDER":
-		return folderNames(ctx, func() (*client.Client, error) { return connectToSource(flags) }, current)
-	case c.name == "mirror" && name == "DEST":
-		return folderNames(ctx, connect, current)
-	case (name == "KEY" || name == "SOURCE" || name == "DEST" || name == "PREFIX" && c.name != "apply") && !settings.Given(flags)["data"]:
-		return keyNames(ctx, connect, current)
-	case name == "FOLDER" || name == "PREFIX" && c.name == "apply":
-		return folderNames(ctx, connect, current)
+	switch name := c.ArgName(len(positional)); {
+	case c.Name == "mirror" && name == "FOLDER":
+		return folderNames(ctx, func() (*client.Client, error) {
+			return mirrorcmd.ConnectToSource(p.Console, p.Version, flags.Lookup("from").Value.String())
+		}, current)
+	case c.Name == "mirror" && name == "DEST":
+		return folderNames(ctx, flags.Connect, current)
+	case (name == "KEY" || name == "SOURCE" || name == "DEST" || name == "PREFIX" && c.Name != "apply") && !flags.Given("data"):
+		return keyNames(ctx, flags.Connect, current)
+	case name == "FOLDER" || name == "PREFIX" && c.Name == "apply":
+		return folderNames(ctx, flags.Connect, current)
 	case (name == "VALUE" || name == "FILE") && strings.HasPrefix(current, "@"):
 		return markedFiles(current), nil
 	case name == "FILE" || name == "PLACE" || name == "DIR":
@@ -123,7 +126,7 @@ func candidates(ctx context.Context, words []string, current string) (found []st
 }
 
 // flagValue returns errShellCompletesFiles if word is a flag whose value is a path.
-func flagValue(flags *flag.FlagSet, word string) error {
+func flagValue(flags *cli.Flags, word string) error {
 	if f := flags.Lookup(strings.TrimLeft(word, "-")); f != nil {
 		if kind, _ := flag.UnquoteUsage(f); kind == "directories" || kind == "directory" || kind == "file" || kind == "place" {
 			return errShellCompletesFiles

@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"ringkv/deploy/ringkv/internal/client"
+	"ringkv/deploy/ringkv/internal/clitest"
 	"ringkv/integration/harness/tier"
 )
 
@@ -50,7 +51,7 @@ func TestCandidates(t *testing.T) {
 		"export -gateway GW -data d a": "", "backup ": files, "backup -k": "-keep-days",
 		"restore -check ": files, "restore -identity ": files, "restore -only ": "",
 	} {
-		status, out, _ := ringkv("__complete", "zsh",
+		status, out, _ := clitest.Run(t, "__complete", "zsh",
 			"ringkv "+strings.Replace(line, "GW", gateway.URL, 1))
 		got := strings.TrimSpace(strings.NewReplacer("+", "", "\n", " ").Replace(out))
 		if status == errShellCompletesFiles.Status {
@@ -70,10 +71,10 @@ func TestCompletionInBash(t *testing.T) {
 	if err != nil || exec.Command(bash, "-c", "type compopt").Run() != nil {
 		tier.NeedTools(t, errors.New("it needs Bash 4 or later"))
 	}
-	ctx, outside, dir := t.Context(), newBridge(t), t.TempDir()
+	ctx, outside, dir := t.Context(), clitest.NewBridge(t), t.TempDir()
 	self, err := os.Executable()
 	if err == nil {
-		err = os.Symlink(self, filepath.Join(dir, "ringkv")) // see TestMain
+		err = os.Symlink(self, filepath.Join(dir, "ringkv")) // see clitest.Main
 	}
 	if err == nil {
 		err = os.WriteFile(filepath.Join(dir, "some file"), []byte(`{"key":"k","value":"."}`), 0o600)
@@ -81,7 +82,7 @@ func TestCompletionInBash(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	withCluster(t, inMemory, func(t *testing.T, c testCluster) {
+	clitest.WithCluster(t, clitest.InMemory, func(t *testing.T, c clitest.Cluster) {
 		typed, want := `eval "$(ringkv completion bash)"`+"\n", ""
 		for _, tt := range []struct{ key, typed string }{
 			{"app/db/host", "ap\t\t\t"},
@@ -92,22 +93,22 @@ func TestCompletionInBash(t *testing.T) {
 			{"f g", "f\\\t"},
 			{"g:h@i/j", "g\t\t"},
 		} {
-			c.put("/kv/"+escape(tt.key), "", []byte(tt.key+"\n"))
+			c.Put("/kv/"+clitest.EscapeKey(tt.key), "", []byte(tt.key+"\n"))
 			typed, want = typed+"ringkv ge\t"+tt.typed+"\n", want+tt.key+"\n"
 		}
 		// Within quotes, these keys aren't offered.
-		c.put("/kv/"+escape("h'$(touch ran)'"), "", nil)
+		c.Put("/kv/"+clitest.EscapeKey("h'$(touch ran)'"), "", nil)
 		typed += "ringkv get 'h\t'\nringkv get \"h\t\"\n"
 		typed += "ringkv import -rep\tso\t\nringkv put x @so\t\nringkv get x\n"
 		want += "1 keys stored, 0 left alone since they were there, 0 expired\n" + `{"key":"k","value":"."}`
 
 		shell := exec.CommandContext(ctx, bash, "--norc", "--noprofile", "-i")
 		shell.Env = []string{"PATH=" + dir + ":" + os.Getenv("PATH"), "HOME=" + dir, "INPUTRC=/dev/null",
-			"TERM=dumb", "LC_ALL=C.UTF-8", "RINGKV_GATEWAY=" + outside.addr}
+			"TERM=dumb", "LC_ALL=C.UTF-8", "RINGKV_GATEWAY=" + outside.Addr}
 		var out, screen strings.Builder
 		shell.Dir, shell.Stdin, shell.Stdout, shell.Stderr = dir, strings.NewReader(typed), &out, &screen
 		shell.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // away from the terminal of `go test`
-		if err := outside.run(c, shell); err != nil || out.String() != want {
+		if err := outside.Run(c, shell); err != nil || out.String() != want {
 			t.Errorf("bash prints (%v)\n%s\nwant\n%s\nThe screen has:\n%s", err, &out, want, &screen)
 		}
 		if _, err := os.Stat(filepath.Join(dir, "ran")); err == nil {

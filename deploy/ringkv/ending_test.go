@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"io"
 	"net/http"
 	"os"
@@ -13,7 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/gateway/program/settings"
+	"ringkv/deploy/ringkv/internal/cli"
+	"ringkv/deploy/ringkv/internal/clitest"
 	"ringkv/hashring/base/machine"
 	"ringkv/integration/harness/tier"
 	"ringkv/integration/inprocess"
@@ -81,9 +83,9 @@ var samples = map[string]sample{
 
 // A sampleRun is one command on a cluster that is prepared for its sample.
 type sampleRun struct {
-	testCluster
+	clitest.Cluster
 	sample
-	command command
+	command cli.Command
 	before  string
 }
 
@@ -102,26 +104,26 @@ func forAllCommands(t *testing.T, check func(t *testing.T, r sampleRun)) {
 		}
 	}
 	o := inprocess.Options{Nodes: 1, Replicas: 1, GatewayArgs: []string{"RINGKV_FROM_CONSUL=m/"}}
-	withCluster(t, o, func(t *testing.T, c testCluster) {
-		c.outwaitSkew()
-		c.expect(0, "", "put", "leaked", secret)
-		c.expect(0, "", "put", "m/a", secret)
-		c.expect(0, "", "adopt", "-yes", "m/")
-		c.outwaitSkew()
+	clitest.WithCluster(t, o, func(t *testing.T, c clitest.Cluster) {
+		c.OutwaitSkew()
+		c.Expect(0, "", "put", "leaked", secret)
+		c.Expect(0, "", "put", "m/a", secret)
+		c.Expect(0, "", "adopt", "-yes", "m/")
+		c.OutwaitSkew()
 		before := time.Now().Add(-time.Second).Format(time.RFC3339)
 		for _, command := range commands {
-			s, known := samples[command.name]
-			if !known || command.writes != (s.proof != "") || (command.noMeans != "") != (s.no != nil) {
-				t.Errorf("%s needs a sample that agrees with its fields writes and noMeans", command.name)
-			} else if !command.offline {
+			s, known := samples[command.Name]
+			if !known || command.Writes != (s.proof != "") || (command.NoMeans != "") != (s.no != nil) {
+				t.Errorf("%s needs a sample that agrees with its fields writes and noMeans", command.Name)
+			} else if !command.Offline {
 				for _, line := range []*string{&s.first, &s.succeeds, &s.proof} {
-					*line = strings.NewReplacer("GATEWAY", c.addr, "BEFORE", before).Replace(*line)
+					*line = strings.NewReplacer("GATEWAY", c.Addr, "BEFORE", before).Replace(*line)
 				}
-				c.expect(0, "", "rm", "-rf", "-yes", "app/")
-				c.put("/kv/app/a", "", []byte(secret))
-				c.put("/kv/app/b", "", []byte(secret))
+				c.Expect(0, "", "rm", "-rf", "-yes", "app/")
+				c.Put("/kv/app/a", "", []byte(secret))
+				c.Put("/kv/app/b", "", []byte(secret))
 				for line := range strings.FieldsFuncSeq(s.first, func(r rune) bool { return r == ';' }) {
-					c.expect(0, "", strings.Fields(line)...)
+					c.Expect(0, "", strings.Fields(line)...)
 				}
 				check(t, sampleRun{c, s, command, before})
 			}
@@ -131,44 +133,41 @@ func forAllCommands(t *testing.T, check func(t *testing.T, r sampleRun)) {
 
 // run runs the command, and returns its exit status and its standard error.
 func (r sampleRun) run(out io.Writer, args string) (int, string) {
-	ctx := machine.With(r.t.Context(), r.Machine())
-	if r.command.name == "watch" {
+	ctx := machine.With(r.T.Context(), r.Machine())
+	if r.command.Name == "watch" {
 		var cancel func()
 		ctx, cancel = context.WithTimeout(ctx, time.Second)
 		defer cancel()
 	}
-	words := strings.Fields(r.command.name + " " + strings.ReplaceAll(args, "BEFORE", r.before))
-	status := settings.Main("ringkv", "test", words, out, os.Stderr,
-		func(args []string, out io.Writer) (func(context.Context) error, error) {
-			run, err := start(args, out)
-			return func(context.Context) error { return run(ctx) }, err
-		})
-	return status, r.hints()
+	words := strings.Fields(r.command.Name + " " + strings.ReplaceAll(args, "BEFORE", r.before))
+	p := clitest.ProgramOf(r.T)
+	return clitest.ExitStatus(ctx, p, words, out, p.Console.Err), r.Hints()
 }
 
 func (r sampleRun) isDone() bool {
 	line, negated := strings.CutPrefix(r.proof, "!")
-	status, _, _ := r.ringkv(strings.Fields(line)...)
+	status, _, _ := r.Ringkv(strings.Fields(line)...)
 	return (status == 0) != negated
 }
 
 var undoCommandLine = regexp.MustCompile(`ringkv (undo -change .*)\n`)
 
 // undoBy runs the undo command in a text.
-func (c testCluster) undoBy(text string) {
-	c.t.Helper()
+func undoBy(c clitest.Cluster, text string) {
+	c.T.Helper()
 	found := undoCommandLine.FindStringSubmatch(text)
 	if found == nil {
-		c.t.Fatalf("there is no undo command in %q", text)
+		c.T.Fatalf("there is no undo command in %q", text)
 	}
-	c.expect(0, "", append(strings.Fields(found[1]), "-yes")...)
+	c.Expect(0, "", append(strings.Fields(found[1]), "-yes")...)
 }
 
 func TestAllCommandsTellNoFromNoAnswer(t *testing.T) {
+	clitest.Serial(t)
 	var broken []string
 	forAllCommands(t, func(t *testing.T, r sampleRun) {
 		for _, status := range []int{http.StatusForbidden, http.StatusNotFound}[len(broken):] {
-			broken = append(broken, r.listen(9000+status, http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+			broken = append(broken, r.Listen(9000+status, http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 				if req.Method != http.MethodHead { // the health check passes
 					w.WriteHeader(status)
 				}
@@ -177,14 +176,14 @@ func TestAllCommandsTellNoFromNoAnswer(t *testing.T) {
 		for _, args := range r.no {
 			for flags, want := range map[string]int{"": 1, "-exit-if-no 10 ": 10, "-q -exit-if-no 0 ": 0} {
 				if got, errs := r.run(io.Discard, flags+args); got != want || want == 0 && errs != "" {
-					t.Errorf("%s %s: status %d, want %d: %s", r.command.name, flags+args, got, want, errs)
+					t.Errorf("%s %s: status %d, want %d: %s", r.command.Name, flags+args, got, want, errs)
 				}
 			}
 			down := strings.Replace(broken[0], ":9403", ":9", 1)
 			for _, gateway := range append([]string{down}, broken...) {
 				if got, errs := r.run(io.Discard, "-q -exit-if-no 0 -gateway "+gateway+" "+args); got == 0 || errs == "" {
 					t.Errorf("%s %s takes the failure of %s for no: status %d: %s",
-						r.command.name, args, gateway, got, errs)
+						r.command.Name, args, gateway, got, errs)
 				}
 			}
 		}
@@ -192,31 +191,32 @@ func TestAllCommandsTellNoFromNoAnswer(t *testing.T) {
 }
 
 func TestAllCommandsCanBeQuiet(t *testing.T) {
+	clitest.Serial(t)
 	forAllCommands(t, func(t *testing.T, r sampleRun) {
 		var out strings.Builder
-		if flags, _, _ := r.command.newFlags(); flags.Lookup("dry-run") != nil {
+		if flags, _ := r.command.NewFlags(cli.Program{}); flags.Lookup("dry-run") != nil {
 			_, errs := r.run(&out, "-q -dry-run "+r.succeeds)
 			if out.Len() == 0 || strings.Contains(out.String()+errs, secret) {
-				t.Errorf("%s -q -dry-run prints no plan, or a value: %s%s", r.command.name, &out, errs)
+				t.Errorf("%s -q -dry-run prints no plan, or a value: %s%s", r.command.Name, &out, errs)
 			}
 			if r.isDone() {
-				t.Errorf("%s -dry-run has changed something", r.command.name)
+				t.Errorf("%s -dry-run has changed something", r.command.Name)
 			}
 			out.Reset()
 		}
 		status, errs := r.run(&out, "-q "+r.succeeds)
-		warnsOfCopies := r.command.name == "adopt" || r.command.name == "erase" // such as those that Consul keeps
+		warnsOfCopies := r.command.Name == "adopt" || r.command.Name == "erase" // such as those that Consul keeps
 		if status != 0 || errs != "" && !warnsOfCopies || strings.Contains(errs, "through the gateway") {
-			t.Errorf("%s -q: status %d: %s", r.command.name, status, errs)
+			t.Errorf("%s -q: status %d: %s", r.command.Name, status, errs)
 		}
 		rest := undoCommandLine.ReplaceAllString(out.String(), "")
-		hasResult := !r.command.writes && !slices.Contains([]string{"grep", "readers", "rollouts"}, r.command.name)
-		if (rest != "") != hasResult || r.command.writes && !r.isDone() {
-			t.Errorf("%s -q hasn't done its job, or prints %q", r.command.name, rest)
+		hasResult := !r.command.Writes && !slices.Contains([]string{"grep", "readers", "rollouts"}, r.command.Name)
+		if (rest != "") != hasResult || r.command.Writes && !r.isDone() {
+			t.Errorf("%s -q hasn't done its job, or prints %q", r.command.Name, rest)
 		}
 		if r.undoable {
-			if r.undoBy(out.String()); r.isDone() {
-				t.Errorf("the undo of %s -q has no effect", r.command.name)
+			if undoBy(r.Cluster, out.String()); r.isDone() {
+				t.Errorf("the undo of %s -q has no effect", r.command.Name)
 			}
 		}
 	})
@@ -227,12 +227,13 @@ type closedPipe struct{}
 func (closedPipe) Write([]byte) (int, error) { return 0, syscall.EPIPE }
 
 func TestAllChangesOutliveAClosedPipe(t *testing.T) {
+	clitest.Serial(t)
 	tier.CI(t)
 	forAllCommands(t, func(t *testing.T, r sampleRun) {
-		if !r.command.writes {
+		if !r.command.Writes {
 			status, _ := r.run(closedPipe{}, r.succeeds)
-			if status == 0 && !slices.Contains([]string{"grep", "watch", "readers", "rollouts"}, r.command.name) {
-				t.Errorf("%s passes an incomplete result for a whole one", r.command.name)
+			if status == 0 && !slices.Contains([]string{"grep", "watch", "readers", "rollouts"}, r.command.Name) {
+				t.Errorf("%s passes an incomplete result for a whole one", r.command.Name)
 			}
 			return
 		}
@@ -240,24 +241,39 @@ func TestAllChangesOutliveAClosedPipe(t *testing.T) {
 			wasDone := r.isDone()
 			status, errs := r.run(closedPipe{}, flags+r.succeeds)
 			if wasDone || status != 0 || !r.isDone() || !strings.Contains(errs, "has finished its job") {
-				t.Errorf("%s %s: done before: %v, status %d: %s", r.command.name, flags, wasDone, status, errs)
+				t.Errorf("%s %s: done before: %v, status %d: %s", r.command.Name, flags, wasDone, status, errs)
 			}
 			if !r.undoable {
 				break
 			}
-			r.undoBy(errs)
+			undoBy(r.Cluster, errs)
 		}
 	})
 }
 
 func TestNoCommandNeedsAFileForASmallResult(t *testing.T) {
+	clitest.Serial(t)
 	tier.CI(t)
 	missing := filepath.Join(t.TempDir(), "missing")
 	forAllCommands(t, func(t *testing.T, r sampleRun) {
 		t.Setenv("TMPDIR", missing)
 		status, errs := r.run(io.Discard, r.succeeds)
-		if needsFile := r.command.name == "edit"; (status != 0) != needsFile || strings.Contains(errs, "TMPDIR") != needsFile {
-			t.Errorf("%s: status %d: %s", r.command.name, status, errs)
+		if needsFile := r.command.Name == "edit"; (status != 0) != needsFile || strings.Contains(errs, "TMPDIR") != needsFile {
+			t.Errorf("%s: status %d: %s", r.command.Name, status, errs)
 		}
 	})
+}
+
+func TestEachCommandWithAResultHasJSON(t *testing.T) {
+	withoutResult := []string{"completion"}
+	for _, c := range commands {
+		if flags, _ := c.NewFlags(cli.Program{}); (flags.Lookup("json") == nil) != slices.Contains(withoutResult, c.Name) {
+			t.Errorf("ringkv %s needs -json if it has a result, and only then", c.Name)
+		}
+	}
+	var printed struct{ Version string }
+	_, out, _ := clitest.Run(t, "version", "-json")
+	if err := json.Unmarshal([]byte(out), &printed); err != nil || printed.Version == "" {
+		t.Errorf("version -json prints %q, want an object with the version", out)
+	}
 }

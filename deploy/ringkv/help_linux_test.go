@@ -11,6 +11,7 @@ import (
 	"testing"
 	"unicode/utf8"
 
+	"ringkv/deploy/ringkv/internal/clitest"
 	gatewayserver "ringkv/gateway/server"
 	"ringkv/hashring/base/machine"
 	nodeserver "ringkv/node/server"
@@ -18,7 +19,9 @@ import (
 
 func TestAllHelpFitsATerminal(t *testing.T) {
 	programs := map[string]func([]string, io.Writer) (func(context.Context) error, error){
-		"ringkv": start,
+		"ringkv": func(args []string, out io.Writer) (func(context.Context) error, error) {
+			return clitest.Start(t, args, out)
+		},
 		"kvnode": func(args []string, out io.Writer) (func(context.Context) error, error) {
 			return nodeserver.Start(machine.Machine{}, "dev", args, out)
 		},
@@ -28,7 +31,7 @@ func TestAllHelpFitsATerminal(t *testing.T) {
 	}
 	topics := []string{"ringkv", "kvnode", "kvgateway", "kvnode leave", "kvnode remove", "kvnode stop-now"}
 	for _, c := range commands {
-		topics = append(topics, "ringkv "+c.name)
+		topics = append(topics, "ringkv "+c.Name)
 	}
 	s, beforeTab := newTestScreen(t), regexp.MustCompile(`^.{0,7}\t`)
 	for _, topic := range topics {

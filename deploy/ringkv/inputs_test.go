@@ -9,48 +9,19 @@ import (
 	"io"
 	"net/http"
 	"os"
-	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
 
+	"ringkv/deploy/ringkv/backupcmd"
+	"ringkv/deploy/ringkv/clustercmd"
+	"ringkv/deploy/ringkv/historycmd"
+	"ringkv/deploy/ringkv/internal/cli"
+	"ringkv/deploy/ringkv/internal/clitest"
 	"ringkv/deploy/ringkv/internal/input"
+	"ringkv/deploy/ringkv/readcmd"
 	"ringkv/gateway/formats/keyfile"
 )
-
-// hints returns what has been written to os.Stderr since the last call.
-func hints(t *testing.T) func() string {
-	file, err := os.Create(filepath.Join(t.TempDir(), "stderr"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	before, seen := os.Stderr, 0
-	os.Stderr = file
-	t.Cleanup(func() { os.Stderr, _ = before, file.Close() })
-	var mu sync.Mutex // a command may run in the background
-	return func() string {
-		mu.Lock()
-		defer mu.Unlock()
-		text, _ := os.ReadFile(file.Name())
-		text, seen = text[seen:], len(text)
-		return string(text)
-	}
-}
-
-// pipeIn makes text the standard input.
-func pipeIn(t *testing.T, text string) {
-	from, to, err := os.Pipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	before := os.Stdin
-	os.Stdin = from
-	t.Cleanup(func() { os.Stdin, _ = before, from.Close() })
-	outsideOfBubbles <- func() { // the pipe may be full until the command reads it
-		_, _ = io.WriteString(to, text)
-		_ = to.Close()
-	}
-}
 
 func TestImportOfFiles(t *testing.T) {
 	const hello = `{"key":"a","value":"hello"}` + "\n"
@@ -59,7 +30,7 @@ func TestImportOfFiles(t *testing.T) {
 	_, _ = io.WriteString(w, hello)
 	_ = w.Close()
 	t.Chdir(t.TempDir())
-	said := hints(t)
+	said := clitest.Hints(t)
 	for _, tt := range []struct {
 		name, arg, file string
 		sent, says      string
@@ -71,7 +42,7 @@ func TestImportOfFiles(t *testing.T) {
 		{name: "a long pipe", arg: "-", file: strings.Repeat("\n", input.PipeInMemory-9) + hello,
 			sent: "a=hello "},
 		{name: "gzip", arg: "keys", file: zipped.String(), sent: "a=hello "},
-		{name: "a key twice", arg: "keys", file: `{"key":"a","value":"first"}` + line(1) + hello,
+		{name: "a key twice", arg: "keys", file: `{"key":"a","value":"first"}` + clitest.ExportLine(1) + hello,
 			sent: "1= a=hello ", says: "the last one wins"},
 		{name: "a leading slash", arg: "keys", file: `{"key":"/a","value":""}`, sent: "/a= "},
 		{name: "Consul's entries without flags", arg: "-", says: "value_base64: .value", fails: true,
@@ -80,7 +51,7 @@ func TestImportOfFiles(t *testing.T) {
 			sent: "a=YWJj ", says: "could be base64"},
 		{name: "a random secret", arg: "keys", file: `{"key":"a","value":"/wCA/w=="}`, sent: "a=/wCA/w== ",
 			says: "could be base64"},
-		{name: "files joined by cat", arg: "-", file: "\ufeff" + line(1) + "\ufeff" + hello, sent: "1= a=hello "},
+		{name: "files joined by cat", arg: "-", file: "\ufeff" + clitest.ExportLine(1) + "\ufeff" + hello, sent: "1= a=hello "},
 		{name: "a backup in S3", arg: "s3://backups/prod", says: "ringkv restore", fails: true},
 		{name: "base64 as text", arg: "-text keys", file: `{"key":"a","value":"Yg=="}`, sent: "a=Yg== "},
 		{name: "base64 decoded", arg: "keys", file: `{"key":"a","value_base64":"Yg=="}`, sent: "a=b "},
@@ -95,13 +66,13 @@ func TestImportOfFiles(t *testing.T) {
 			file: `[{"key":"a","value":"true"},{"key":"b","value":"db1.internal"}]`},
 	} {
 		if tt.arg == "-" {
-			pipeIn(t, tt.file)
+			clitest.PipeIn(t, tt.file)
 		} else if err := os.WriteFile("keys", []byte(tt.file), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		var mu sync.Mutex
 		sent := ""
-		_, _, err := play(t, importCommand, strings.Fields(tt.arg),
+		_, _, err := clitest.Play(t, backupcmd.Import, strings.Fields(tt.arg),
 			func(_ *http.Request, body string) (int, io.Reader) {
 				mu.Lock()
 				defer mu.Unlock()
@@ -118,53 +89,8 @@ func TestImportOfFiles(t *testing.T) {
 	}
 }
 
-func TestPutInALoopThatReadsAFile(t *testing.T) {
-	path, before := filepath.Join(t.TempDir(), "pairs"), os.Stdin
-	defer func() { os.Stdin = before }()
-	hints(t)
-	writeFile(t, path, []byte("a\nb 2\n"))
-	for _, tt := range []struct {
-		read       int64
-		args, want string
-	}{{0, "a", "a\nb 2\n<nil>"}, {2, "a -", "b 2\n<nil>"}, {2, "a", "there is no VALUE, and standard input is a file"}} {
-		file, err := os.Open(path)
-		if err == nil {
-			defer file.Close()
-			_, err = file.Seek(tt.read, io.SeekStart)
-		}
-		if os.Stdin = file; err != nil {
-			t.Fatal(err)
-		}
-		value, err := readValue(t.Context(), strings.Fields(tt.args)[1:])
-		if got := fmt.Sprint(string(value), err); !strings.HasPrefix(got, tt.want) {
-			t.Errorf("put %s after %d bytes: %q, want %q", tt.args, tt.read, got, tt.want)
-		}
-		if rest, _ := io.ReadAll(file); err != nil && string(rest) != "b 2\n" {
-			t.Errorf("after the refusal, the loop gets %q", rest)
-		}
-	}
-}
-
-// An empty result is a success only if the name exists.
-func TestNamesInTheHistory(t *testing.T) {
-	withPast(t, aDay(), func(t *testing.T, c testCluster) {
-		for name, want := range map[string]string{
-			"app/db/": "", "app/still": "", "app/short": "", "ap/": "no key is known at ap/",
-			"/app/": "Leave out the leading slash", "app": "add a slash: app/", "/": "leading slash",
-		} {
-			for flags, cmd := range map[string]command{"-yes -to 1m": undoCommand, "-since 1m": diffCommand,
-				"": logCommand, "-since 2m": logCommand, "-json": logCommand} {
-				_, err := c.play(cmd, append(strings.Fields(flags), name)...)
-				if (err == nil) != (want == "") || !strings.Contains(fmt.Sprint(err), want) {
-					t.Errorf("%s %s %s: %v, want %q", cmd.name, flags, name, err, want)
-				}
-			}
-		}
-	})
-}
-
 func TestNamesOfPresentKeys(t *testing.T) {
-	hints(t)
+	clitest.Hints(t)
 	gateway := func(r *http.Request, _ string) (int, io.Reader) {
 		if !r.URL.Query().Has("prefix") {
 			return 200, strings.NewReader("{}")
@@ -177,53 +103,30 @@ func TestNamesOfPresentKeys(t *testing.T) {
 		return 200, strings.NewReader("")
 	}
 	for _, tt := range []struct {
-		c          command
+		c          cli.Command
 		name, want string
 	}{
-		{exportCommand, "ap/", `no key that begins with "ap/"`},
-		{exportCommand, "/app/", "leading slash"},
-		{duCommand, "ap/", `no key that begins with "ap/"`}, {exportCommand, "/odd", ""},
-		{readersCommand, "app/a", ""}, {readersCommand, "app/", ""}, {readersCommand, "ap", "no key ap"},
-		{readersCommand, "/app/a", "leading slash"},
-		{whereCommand, "new", ""}, {whereCommand, "/odd", ""}, {whereCommand, "/app/a", "leading slash"},
+		{backupcmd.Export, "ap/", `no key that begins with "ap/"`},
+		{backupcmd.Export, "/app/", "leading slash"},
+		{readcmd.Du, "ap/", `no key that begins with "ap/"`}, {backupcmd.Export, "/odd", ""},
+		{clustercmd.Readers, "app/a", ""}, {clustercmd.Readers, "app/", ""}, {clustercmd.Readers, "ap", "no key ap"},
+		{clustercmd.Readers, "/app/a", "leading slash"},
+		{clustercmd.Where, "new", ""}, {clustercmd.Where, "/odd", ""}, {clustercmd.Where, "/app/a", "leading slash"},
 	} {
-		_, _, err := play(t, tt.c, []string{tt.name}, gateway)
+		_, _, err := clitest.Play(t, tt.c, []string{tt.name}, gateway)
 		if (err == nil) != (tt.want == "") || !strings.Contains(fmt.Sprint(err), tt.want) {
-			t.Errorf("%s %s: %v, want %q", tt.c.name, tt.name, err, tt.want)
+			t.Errorf("%s %s: %v, want %q", tt.c.Name, tt.name, err, tt.want)
 		}
 	}
-	if _, _, err := play(t, exportCommand, nil, func(*http.Request, string) (int, io.Reader) {
+	if _, _, err := clitest.Play(t, backupcmd.Export, nil, func(*http.Request, string) (int, io.Reader) {
 		return 200, strings.NewReader("")
 	}); err != nil {
 		t.Errorf("export of an empty cluster: %v", err)
 	}
 }
 
-func TestUndoSaysWhatItUnderstood(t *testing.T) {
-	withPast(t, append(aDayOf("app/db/", "food"), write{key: "app", minutes: 5, value: "x"}), func(t *testing.T, c testCluster) {
-		t.Setenv("TZ", "CET-1CEST")
-		if _, err := c.play(undoCommand, "-yes", "-to", "12:30", "app"); err != nil {
-			t.Fatal(err)
-		}
-		says := c.hints()
-		for _, want := range []string{"2027-01-02 11:30:00 UTC", "http://" + c.addr,
-			"Keys in app/ have"} {
-			if !strings.Contains(says, want) {
-				t.Errorf("undo says %s, want %s", says, want)
-			}
-		}
-		t.Setenv("TZ", "Europe/Berln")
-		for to, want := range map[string]string{"11:30": "TZ=Europe/Berln is no", "1m": "<nil>"} {
-			_, err := c.play(undoCommand, "-to", to, "food")
-			if !strings.Contains(fmt.Sprint(err), want) {
-				t.Errorf("-to %s in an unknown zone: %v, want %s", to, err, want)
-			}
-		}
-	})
-}
-
 func TestErrorsAreSafeForTerminals(t *testing.T) {
-	_, _, err := play(t, exportCommand, nil, func(*http.Request, string) (int, io.Reader) {
+	_, _, err := clitest.Play(t, backupcmd.Export, nil, func(*http.Request, string) (int, io.Reader) {
 		return 400, strings.NewReader(`{"error":"bad_request","detail":"no \u001b[2J"}`)
 	})
 	if err == nil || !strings.Contains(err.Error(), `no \x1b[2J`) {
@@ -234,13 +137,13 @@ func TestErrorsAreSafeForTerminals(t *testing.T) {
 func TestJSONIsSafeForTerminals(t *testing.T) {
 	const raw = "{\"key\":\"é\u202e\",\"value\":\"\\\\\u009b\x7f\U000e0041😀\"}\n"
 	const want = `{"key":"é\u202e","value":"\\\u009b\u007f\udb40\udc41😀"}` + "\n"
-	for flags, c := range map[string]command{"": exportCommand, "-json": logCommand,
-		" -json": statusCommand} {
-		out, _, err := play(t, c, strings.Fields(flags), func(*http.Request, string) (int, io.Reader) {
+	for flags, c := range map[string]cli.Command{"": backupcmd.Export, "-json": historycmd.Log,
+		" -json": clustercmd.Status} {
+		out, _, err := clitest.Play(t, c, strings.Fields(flags), func(*http.Request, string) (int, io.Reader) {
 			return 200, strings.NewReader(raw)
 		})
 		if err != nil || out != want {
-			t.Errorf("%s prints %q (%v), want %q", c.name, out, err, want)
+			t.Errorf("%s prints %q (%v), want %q", c.Name, out, err, want)
 		}
 	}
 }

@@ -5,13 +5,15 @@ import (
 	"strings"
 	"testing"
 
+	"ringkv/deploy/ringkv/internal/clitest"
 	"ringkv/hashring/base/machine"
 )
 
 func TestATerminalIsAskedAboutANewName(t *testing.T) {
+	clitest.Serial(t)
 	screen := newTestScreen(t)
-	withCluster(t, smallCluster, func(t *testing.T, c testCluster) {
-		c.put("/kv/source", "", []byte("v"))
+	clitest.WithCluster(t, clitest.SmallCluster, func(t *testing.T, c clitest.Cluster) {
+		c.Put("/kv/source", "", []byte("v"))
 		for _, tt := range []struct{ line, key, answer string }{
 			{"put app/ v", "app/", "n\n"},
 			{"cp source s3://b/", "s3://b/source", "n\n"},
@@ -22,7 +24,7 @@ func TestATerminalIsAskedAboutANewName(t *testing.T) {
 		} {
 			screen.press(t, cmp.Or(tt.answer, "n\n"))
 			text, err := screen.run(machine.With(t.Context(), c.Machine()), tt.line)
-			status, _, _ := c.ringkv("get", tt.key)
+			status, _, _ := c.Ringkv("get", tt.key)
 			if want := tt.answer != "n\n"; (status == 0) != want || (err == nil) != want ||
 				strings.Contains(text, "Use this name?") != (tt.answer != "") {
 				t.Errorf("%s: %v, and get has status %d:\n%s", tt.line, err, status, text)

@@ -7,6 +7,9 @@ import (
 	"strings"
 	"testing"
 
+	"ringkv/deploy/ringkv/internal/cli"
+	"ringkv/deploy/ringkv/internal/clitest"
+	"ringkv/deploy/ringkv/internal/guards"
 	"ringkv/hashring/base/keyname"
 	"ringkv/integration/harness/tier"
 )
@@ -30,9 +33,9 @@ func readNameCases(t *testing.T) (cases []nameCase) {
 func TestVerdictsOnNewNames(t *testing.T) {
 	for _, tt := range readNameCases(t) {
 		got := "ok"
-		if checkNewName(tt.Name) != nil || keyname.CheckPath(tt.Name) != nil {
+		if guards.CheckNewName(tt.Name) != nil || keyname.CheckPath(tt.Name) != nil {
 			got = "refuse"
-		} else if nameWarning(tt.Name, !tt.EmptyValue) != "" {
+		} else if guards.NameWarning(tt.Name, !tt.EmptyValue) != "" {
 			got = "warn"
 		}
 		if got != tt.Verdict {
@@ -42,23 +45,24 @@ func TestVerdictsOnNewNames(t *testing.T) {
 }
 
 func TestAllCommandsCheckNewNames(t *testing.T) {
+	clitest.Serial(t)
 	tier.CI(t)
 	cases := readNameCases(t)
 	forAllCommands(t, func(t *testing.T, r sampleRun) {
 		for _, tt := range cases {
-			isPut := r.command.name == "put"
-			if r.newName == nil || tt.EmptyValue || !isPut && tt.Verdict == "warn" && tt.Name == asFolder(tt.Name) {
+			isPut := r.command.Name == "put"
+			if r.newName == nil || tt.EmptyValue || !isPut && tt.Verdict == "warn" && tt.Name == cli.AsFolder(tt.Name) {
 				continue // cp and mv put their key into such a folder
 			}
-			r.put("/kv/source", "", []byte("v"))
-			args := slices.Concat([]string{r.command.name, "-q"}, r.newName)
+			r.Put("/kv/source", "", []byte("v"))
+			args := slices.Concat([]string{r.command.Name, "-q"}, r.newName)
 			args[slices.Index(args, "NAME")] = tt.Name
-			status, _, errs := r.ringkv(args...)
+			status, _, errs := r.Ringkv(args...)
 			refused := tt.Verdict == "refuse"
 			if (status != 0) != refused || (errs == "") != (tt.Verdict == "ok") || strings.Count(errs, "\n") > 1 {
 				t.Errorf("%+q: status %d and %q, want %s", args, status, errs, tt.Verdict)
 			}
-			r.ringkv("rm", "--", tt.Name)
+			r.Ringkv("rm", "--", tt.Name)
 		}
 	})
 }

@@ -6,11 +6,12 @@ import (
 	"strings"
 	"testing"
 
+	"ringkv/deploy/ringkv/internal/clitest"
 	"ringkv/integration/inprocess"
 )
 
 // asOldRelease has a gateway report the status of release 0.12, and fails the test at a write.
-func asOldRelease(t *testing.T) interceptor {
+func asOldRelease(t *testing.T) clitest.Interceptor {
 	return func(w http.ResponseWriter, r *http.Request, gateway http.Handler) {
 		switch {
 		case r.URL.Path == "/status":
@@ -25,30 +26,31 @@ func asOldRelease(t *testing.T) interceptor {
 }
 
 func TestEveryWriteRejectsAnOldGateway(t *testing.T) {
+	clitest.Serial(t)
 	const rejection = "0.12.0-dev+d3cb8ad, which is older than 0.13"
 	t.Chdir(t.TempDir())
-	writeFile(t, "keys", []byte(line(1)))
-	withRegions(t, func(t *testing.T, r *regions) {
-		r.source.store(inprocess.Keys{"app/a": "1"})
-		r.target.store(inprocess.Keys{"own/a": "1"})
+	clitest.WriteFile(t, "keys", []byte(clitest.ExportLine(1)))
+	clitest.WithRegions(t, func(t *testing.T, r *clitest.Regions) {
+		r.Source.Store(inprocess.Keys{"app/a": "1"})
+		r.Target.Store(inprocess.Keys{"own/a": "1"})
 		place := t.TempDir()
-		r.target.expect(0, "", "backup", place)
+		r.Target.Expect(0, "", "backup", place)
 
-		r.source.setInterceptor(asOldRelease(t))
-		r.mirror(1, "the source: the gateway at", "app/")
-		r.target.expectKeys("app/", inprocess.Keys{})
-		r.source.setInterceptor(nil)
+		r.Source.SetInterceptor(asOldRelease(t))
+		r.Mirror(1, "the source: the gateway at", "app/")
+		r.Target.ExpectKeys("app/", inprocess.Keys{})
+		r.Source.SetInterceptor(nil)
 
-		r.target.setInterceptor(asOldRelease(t))
+		r.Target.SetInterceptor(asOldRelease(t))
 		for _, command := range []string{"put own/a 2", "rm own/a", "rm -r -yes own/", "cp own/a b", "mv -r -yes own/ b/",
 			"apply -yes . own/", "undo -yes -to 1s own/", "erase -yes own/a", "import keys", "backup " + place,
 			"restore " + place, "adopt -yes own/", "release -yes own/", "finish -yes own/", "promote own/",
-			"mirror -from " + r.source.url + " app/"} {
-			status, out, errs := r.target.ringkv(strings.Fields(command)...)
+			"mirror -from " + r.Source.URL + " app/"} {
+			status, out, errs := r.Target.Ringkv(strings.Fields(command)...)
 			if status != 1 || strings.Count(errs, rejection) != 1 {
 				t.Errorf("ringkv %s ends with %d, want 1 and one rejection:\n%s%s", command, status, out, errs)
 			}
 		}
-		r.target.expect(0, "1", "get", "own/a")
+		r.Target.Expect(0, "1", "get", "own/a")
 	})
 }

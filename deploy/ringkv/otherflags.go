@@ -1,9 +1,10 @@
 package main
 
 import (
-	"flag"
 	"slices"
 	"strings"
+
+	"ringkv/deploy/ringkv/internal/cli"
 )
 
 // This file answers the flags of other tools, which people try out of habit.
@@ -58,11 +59,11 @@ var habits = []struct{ commands, flags, advice string }{
 	{"grep", "H I a s color colour", "leave it out"},
 }
 
-// adviceOnFlag says what to use in place of a flag that the command lacks. It returns "" if it doesn't know the flag.
-func (c command) adviceOnFlag(flags *flag.FlagSet, name string) string {
+// adviceOnFlag says what to use in place of a flag that a command lacks. It returns "" if it doesn't know the flag.
+func adviceOnFlag(command string, flags *cli.Flags, name string) string {
 	name = strings.TrimRight(name, "0123456789") // as in -A3
 	for _, h := range habits {
-		if slices.Contains(strings.Fields(h.commands), c.name) && slices.Contains(strings.Fields(h.flags), name) {
+		if slices.Contains(strings.Fields(h.commands), command) && slices.Contains(strings.Fields(h.flags), name) {
 			return h.advice
 		}
 	}

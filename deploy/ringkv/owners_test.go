@@ -11,6 +11,11 @@ import (
 	"strings"
 	"testing"
 
+	"ringkv/deploy/ringkv/backupcmd"
+	"ringkv/deploy/ringkv/historycmd"
+	"ringkv/deploy/ringkv/internal/cli"
+	"ringkv/deploy/ringkv/internal/clitest"
+	"ringkv/deploy/ringkv/readcmd"
 	"ringkv/gateway/formats/keyfile"
 	"ringkv/hashring/protocol/record"
 )
@@ -27,7 +32,7 @@ func TestRestoreSaysWhatIsLeftToDoAboutOwners(t *testing.T) {
 	// cluster has one table of folders until it is told the backup's, and then another.
 	var inConsul string
 	var restored []byte
-	cluster := func(before, after string) handlerTransport {
+	cluster := func(before, after string) clitest.HandlerTransport {
 		return func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Content-Type", "application/json")
 			switch r.URL.Path {
@@ -48,14 +53,15 @@ func TestRestoreSaysWhatIsLeftToDoAboutOwners(t *testing.T) {
 				return
 			case "/export":
 				w.Header().Set("Ringkv-In-Consul", "*")
-				_, _ = io.WriteString(w, strings.Replace(line(1), "}", `,"version":"000d162d6dcd290e-3f667a0e42feb466"}`, 1))
+				_, _ = io.WriteString(w, strings.Replace(clitest.ExportLine(1), "}",
+					`,"version":"000d162d6dcd290e-3f667a0e42feb466"}`, 1))
 				return
 			}
-			_, _ = io.WriteString(w, line(1))
+			_, _ = io.WriteString(w, clitest.ExportLine(1))
 		}
 	}
-	dir, said := t.TempDir(), hints(t)
-	if _, _, err := playOver(t, cluster(adopted, ""), backupCommand, dir); err != nil {
+	dir, said := t.TempDir(), clitest.Hints(t)
+	if _, _, err := clitest.PlayOver(t, cluster(adopted, ""), backupcmd.Backup, dir); err != nil {
 		t.Fatal(err)
 	}
 	for _, tt := range []struct{ before, after, only, want string }{
@@ -67,7 +73,7 @@ func TestRestoreSaysWhatIsLeftToDoAboutOwners(t *testing.T) {
 		{empty, empty, "", "this cluster has no -from-consul"},
 	} {
 		said()
-		_, _, err := playOver(t, cluster(tt.before, tt.after), restoreCommand, append(strings.Fields(tt.only), dir)...)
+		_, _, err := clitest.PlayOver(t, cluster(tt.before, tt.after), backupcmd.Restore, append(strings.Fields(tt.only), dir)...)
 		_, more, found := strings.Cut(said(), "through the gateway http://gw:8001\n")
 		if err != nil || !found || !strings.Contains(more, tt.want) || (more == "") != (tt.want == "") {
 			t.Errorf("%+v: restore says %q (%v)", tt, more, err)
@@ -77,7 +83,7 @@ func TestRestoreSaysWhatIsLeftToDoAboutOwners(t *testing.T) {
 	// Live keys of another Consul aren't hidden.
 	for names, taken := range map[string]bool{`[]`: true, `["app/a"]`: false} {
 		inConsul = names
-		_, _, err := playOver(t, cluster(consuls, consuls), restoreCommand, dir)
+		_, _, err := clitest.PlayOver(t, cluster(consuls, consuls), backupcmd.Restore, dir)
 		if text := said(); (err == nil) != taken || strings.Contains(string(restored), `"ringkv"`) != taken ||
 			strings.Contains(text, "adopt -no-copy app/") == taken {
 			t.Errorf("with %s in Consul, restore writes %s, and says %q (%v)", names, restored, text, err)
@@ -85,29 +91,29 @@ func TestRestoreSaysWhatIsLeftToDoAboutOwners(t *testing.T) {
 	}
 	const released = `{"folders":{"":{"in":"consul"},"app/":{"in":"consul","turn":2}}}`
 	inConsul = `["app/a"]`
-	_, _, err := playOver(t, cluster(released, released), restoreCommand, dir)
+	_, _, err := clitest.PlayOver(t, cluster(released, released), backupcmd.Restore, dir)
 	if text := said(); err != nil || strings.Contains(text, "-no-copy") || !strings.Contains(text, "ringkv adopt app/") {
 		t.Errorf("after a release, restore says %q (%v)", text, err)
 	}
 	restored = nil
-	_, _, err = playOver(t, cluster(unreadable, consuls), restoreCommand, dir)
+	_, _, err = clitest.PlayOver(t, cluster(unreadable, consuls), backupcmd.Restore, dir)
 	if text := said(); err != nil || restored != nil || !strings.Contains(text, "can't restore which folders") {
 		t.Errorf("without the present table, restore writes %s, and says %q (%v)", restored, text, err)
 	}
 
 	// A cluster may have a table, though it has never migrated.
 	dir = t.TempDir()
-	if _, _, err := playOver(t, cluster(empty, ""), backupCommand, dir); err != nil {
+	if _, _, err := clitest.PlayOver(t, cluster(empty, ""), backupcmd.Backup, dir); err != nil {
 		t.Fatal(err)
 	}
-	_, _, err = playOver(t, cluster("{}", "{}"), restoreCommand, dir)
+	_, _, err = clitest.PlayOver(t, cluster("{}", "{}"), backupcmd.Restore, dir)
 	if text := said(); err != nil || strings.Contains(text, "has no -from-consul") {
 		t.Errorf("restore says %q (%v)", text, err)
 	}
 }
 
 // gatewayWithPin responds as a gateway of 0.13 that has an entry in -consul-keys, and the key app/l/k under it.
-func gatewayWithPin(pin string, hidesTable bool) handlerTransport {
+func gatewayWithPin(pin string, hidesTable bool) clitest.HandlerTransport {
 	return func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		switch path := r.URL.Path; {
@@ -137,24 +143,24 @@ func TestCommandsRejectAGatewayThatStillHasPins(t *testing.T) {
 	for _, tt := range []struct {
 		pin        string
 		hidesTable bool
-		command    command
+		command    cli.Command
 		args       string
 	}{
-		{"app/l/", false, backupCommand, place},
-		{"*/k", false, backupCommand, place},
-		{"app/l/", false, exportCommand, "app/"},
-		{"app/l/", true, exportCommand, "app/"},
-		{"*/k", true, exportCommand, "app/"},
-		{"app/l/", false, getCommand, "-r app/"},
-		{"app/l/", false, lsCommand, "-l -r app/"},
-		{"app/l/", false, logCommand, "app/"},
-		{"app/l/", false, getCommand, "-json app/l/k"},
-		{"app/l/", false, eraseCommand, "-yes app/l/k"},
+		{"app/l/", false, backupcmd.Backup, place},
+		{"*/k", false, backupcmd.Backup, place},
+		{"app/l/", false, backupcmd.Export, "app/"},
+		{"app/l/", true, backupcmd.Export, "app/"},
+		{"*/k", true, backupcmd.Export, "app/"},
+		{"app/l/", false, readcmd.Get, "-r app/"},
+		{"app/l/", false, readcmd.Ls, "-l -r app/"},
+		{"app/l/", false, historycmd.Log, "app/"},
+		{"app/l/", false, readcmd.Get, "-json app/l/k"},
+		{"app/l/", false, historycmd.Erase, "-yes app/l/k"},
 	} {
-		out, _, err := playOver(t, gatewayWithPin(tt.pin, tt.hidesTable), tt.command, strings.Fields(tt.args)...)
+		out, _, err := clitest.PlayOver(t, gatewayWithPin(tt.pin, tt.hidesTable), tt.command, strings.Fields(tt.args)...)
 		out = strings.TrimSuffix(out, keyfile.IncompleteLine)
 		if !strings.Contains(fmt.Sprint(err), "to -from-consul at all gateways, and then remove -consul-keys") || out != "" {
-			t.Errorf("with the pin %s, %s %s prints %q (%v)", tt.pin, tt.command.name, tt.args, out, err)
+			t.Errorf("with the pin %s, %s %s prints %q (%v)", tt.pin, tt.command.Name, tt.args, out, err)
 		}
 	}
 	if files, err := os.ReadDir(place); err != nil || len(files) > 0 {
@@ -163,31 +169,31 @@ func TestCommandsRejectAGatewayThatStillHasPins(t *testing.T) {
 }
 
 func TestATokenForOneFolderExportsBesideAFolderInConsul(t *testing.T) {
-	hints(t)
-	gateway := handlerTransport(func(w http.ResponseWriter, r *http.Request) {
+	clitest.Hints(t)
+	gateway := clitest.HandlerTransport(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case "/export":
 			w.Header().Set("Content-Type", "application/x-ndjson")
 			w.Header().Set("Ringkv-In-Consul", "app/old/")
-			_, _ = io.WriteString(w, line(1))
+			_, _ = io.WriteString(w, clitest.ExportLine(1))
 		case "/kv/app/old/":
 			http.Error(w, `{"error":"not_supported","outcome":"none"}`, http.StatusNotImplemented)
 		default:
 			http.Error(w, `{"error":"forbidden","outcome":"none"}`, http.StatusForbidden)
 		}
 	})
-	if out, _, err := playOver(t, gateway, exportCommand, "app/"); err != nil || out != line(1) {
+	if out, _, err := clitest.PlayOver(t, gateway, backupcmd.Export, "app/"); err != nil || out != clitest.ExportLine(1) {
 		t.Errorf("export prints %q (%v)", out, err)
 	}
 }
 
 // A gateway of 0.13 skips a line whose version is from before the end of its key's pin.
 func TestAnImportSendsNoVersions(t *testing.T) {
-	hints(t)
+	clitest.Hints(t)
 	file := filepath.Join(t.TempDir(), "keys")
-	writeFile(t, file, []byte(`{"key":"a","value":"1","version":"000d162d6dcd290e-3f667a0e42feb466"}`+"\n"))
+	clitest.WriteFile(t, file, []byte(`{"key":"a","value":"1","version":"000d162d6dcd290e-3f667a0e42feb466"}`+"\n"))
 	sent := ""
-	_, _, err := play(t, importCommand, []string{file}, func(r *http.Request, body string) (int, io.Reader) {
+	_, _, err := clitest.Play(t, backupcmd.Import, []string{file}, func(r *http.Request, body string) (int, io.Reader) {
 		if r.URL.Path == "/import" {
 			sent = body
 		}

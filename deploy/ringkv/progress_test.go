@@ -11,6 +11,14 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"ringkv/deploy/ringkv/backupcmd"
+	"ringkv/deploy/ringkv/changecmd"
+	"ringkv/deploy/ringkv/historycmd"
+	"ringkv/deploy/ringkv/internal/cli"
+	"ringkv/deploy/ringkv/internal/clitest"
+	"ringkv/deploy/ringkv/migrationcmd"
+	"ringkv/deploy/ringkv/readcmd"
 )
 
 // A slowBody sends a line each second. The line "cut" breaks the connection.
@@ -57,39 +65,41 @@ func TestAMoveFollowsTheGatewaysLines(t *testing.T) {
 		unknown  = "ringkv folders shows where a/ is now"
 	)
 	after := func(phase string, last ...string) []string { return append(progressLines(phase, 2), last...) }
-	said := hints(t)
+	said := clitest.Hints(t)
 	for _, tt := range []struct {
-		command     command
+		command     cli.Command
 		plan        string
 		move        []string
 		fails       bool
 		says, never string
 	}{
-		{adoptCommand, plan, append(progressLines("copy", 12), moved), false,
+		{migrationcmd.Adopt, plan, append(progressLines("copy", 12), moved), false,
 			"copying: 80 of 1000 keys, 8%, about 1m", "wait for"},
-		{adoptCommand, plan, after("copy", moved, "cut"), false, "", "copying"},
-		{adoptCommand, plan, after("copy", conflict, "cut"), true, "a/ was not moved: too slow", unknown},
-		{adoptCommand, plan, after("cutover", notReady, "cut"), true, unknown, "not moved"},
-		{adoptCommand, plan, after("copy", `{"progress":{"phase":"failed","done":0}}`, notReady, "cut"), true, "not moved", unknown},
-		{adoptCommand, plan, after("copy", "cut"), true, unknown, "not moved"},
-		{adoptCommand, plan, after("copy"), true, unknown, "not moved"},
-		{adoptCommand, plan, after("verify", notReady), true, "a/ has moved to ringkv", "not moved"},
-		{adoptCommand, plan, after("verify", "cut"), true, "-include-written deletes them", unknown},
-		{releaseCommand, plan, after("cleanup", "cut"), true, "a/ has moved to Consul", "-include-written"},
-		{releaseCommand, plan, []string{`{"old_copies_error":"down"}`}, false, "still have old copies of a/ (down)", "not moved"},
-		{adoptCommand, plan, []string{written}, true, "NOT copied:\nringkv:   \"a/\\n\"\nringkv:   … and 1 more\n", "has failed"},
-		{adoptCommand, written, []string{moved}, false, "", "NOT copied"},
-		{releaseCommand, written, []string{written}, false, "", "NOT copied"},
-		{adoptCommand, plan, []string{`{"unverified":"down\u001b"}`}, true, `down\x1b. ringkv folders and`, "NOT copied"},
-		{adoptCommand, plan, []string{`{"deleted_in_consul":["a/x"],"deleted_in_consul_count":1}`}, true,
+		{migrationcmd.Adopt, plan, after("copy", moved, "cut"), false, "", "copying"},
+		{migrationcmd.Adopt, plan, after("copy", conflict, "cut"), true, "a/ was not moved: too slow", unknown},
+		{migrationcmd.Adopt, plan, after("cutover", notReady, "cut"), true, unknown, "not moved"},
+		{migrationcmd.Adopt, plan, after("copy", `{"progress":{"phase":"failed","done":0}}`, notReady, "cut"), true,
+			"not moved", unknown},
+		{migrationcmd.Adopt, plan, after("copy", "cut"), true, unknown, "not moved"},
+		{migrationcmd.Adopt, plan, after("copy"), true, unknown, "not moved"},
+		{migrationcmd.Adopt, plan, after("verify", notReady), true, "a/ has moved to ringkv", "not moved"},
+		{migrationcmd.Adopt, plan, after("verify", "cut"), true, "-include-written deletes them", unknown},
+		{migrationcmd.Release, plan, after("cleanup", "cut"), true, "a/ has moved to Consul", "-include-written"},
+		{migrationcmd.Release, plan, []string{`{"old_copies_error":"down"}`}, false, "still have old copies of a/ (down)", "not moved"},
+		{migrationcmd.Adopt, plan, []string{written}, true, "NOT copied:\nringkv:   \"a/\\n\"\nringkv:   … and 1 more\n", "has failed"},
+		{migrationcmd.Adopt, written, []string{moved}, false, "", "NOT copied"},
+		{migrationcmd.Release, written, []string{written}, false, "", "NOT copied"},
+		{migrationcmd.Adopt, plan, []string{`{"unverified":"down\u001b"}`}, true, `down\x1b. ringkv folders and`, "NOT copied"},
+		{migrationcmd.Adopt, plan, []string{`{"deleted_in_consul":["a/x"],"deleted_in_consul_count":1}`}, true,
 			"still has them:\nringkv:   a/x\n", "NOT copied"},
-		{adoptCommand, `{"estimated_wait_seconds":0.5}`, []string{moved}, false, "", "wait for"},
-		{adoptCommand, `{"estimated_wait_seconds":3}`, []string{moved}, false,
+		{migrationcmd.Adopt, `{"estimated_wait_seconds":0.5}`, []string{moved}, false, "", "wait for"},
+		{migrationcmd.Adopt, `{"estimated_wait_seconds":3}`, []string{moved}, false,
 			"ringkv: requests will wait for about 3.0 s\n", "-hold"},
-		{releaseCommand, `{"estimated_wait_seconds":5.2,"obstacles":["longer than -hold 5s"],"obstacle_count":1}`, []string{moved}, true,
+		{migrationcmd.Release, `{"estimated_wait_seconds":5.2,"obstacles":["longer than -hold 5s"],"obstacle_count":1}`,
+			[]string{moved}, true,
 			"longer than -hold 5s", "is in Consul"},
 	} {
-		_, _, err := playOver(t, slowGateway(func(r *http.Request) []string {
+		_, _, err := clitest.PlayOver(t, slowGateway(func(r *http.Request) []string {
 			if r.URL.Query().Has("plan") {
 				return []string{tt.plan}
 			}
@@ -97,14 +107,14 @@ func TestAMoveFollowsTheGatewaysLines(t *testing.T) {
 		}), tt.command, "-yes", "-replace", "a/")
 		got := fmt.Sprint(said(), err)
 		if (err != nil) != tt.fails || !strings.Contains(got, tt.says) || strings.Contains(got, tt.never) {
-			t.Errorf("%s with %s and %q says %q, want %q and not %q", tt.command.name, tt.plan, tt.move, got, tt.says, tt.never)
+			t.Errorf("%s with %s and %q says %q, want %q and not %q", tt.command.Name, tt.plan, tt.move, got, tt.says, tt.never)
 		}
 	}
 }
 
 func TestLongCommandsLogTheirPhase(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "keys.jsonl")
-	if err := os.WriteFile(file, []byte(line(1)), 0o600); err != nil {
+	if err := os.WriteFile(file, []byte(clitest.ExportLine(1)), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	gateway := slowGateway(func(r *http.Request) (lines []string) {
@@ -121,25 +131,25 @@ func TestLongCommandsLogTheirPhase(t *testing.T) {
 		}
 		return lines
 	})
-	said := hints(t)
+	said := clitest.Hints(t)
 	for _, tt := range []struct {
-		command    command
+		command    cli.Command
 		args, says string
 	}{
-		{foldersCommand, "", "comparing: 90 of 1000 keys"},
-		{finishCommand, "a/", "comparing: 90 of 1000 keys"},
-		{importCommand, file, "storing: 0 of 1 key"},
-		{exportCommand, "a/", "reading a/: "},
-		{getCommand, "-r a/", "reading a/: "},
-		{grepCommand, "x a/", "reading a/: "},
-		{duCommand, "a/", "reading a/: "},
-		{rmCommand, "-r -dry-run a/", "reading a/: "},
-		{logCommand, "a/", "reading the history: 9 keys"},
-		{logCommand, "-json a/", "reading the history: 9 lines"},
+		{migrationcmd.Folders, "", "comparing: 90 of 1000 keys"},
+		{migrationcmd.Finish, "a/", "comparing: 90 of 1000 keys"},
+		{backupcmd.Import, file, "storing: 0 of 1 key"},
+		{backupcmd.Export, "a/", "reading a/: "},
+		{readcmd.Get, "-r a/", "reading a/: "},
+		{readcmd.Grep, "x a/", "reading a/: "},
+		{readcmd.Du, "a/", "reading a/: "},
+		{changecmd.Rm, "-r -dry-run a/", "reading a/: "},
+		{historycmd.Log, "a/", "reading the history: 9 keys"},
+		{historycmd.Log, "-json a/", "reading the history: 9 lines"},
 	} {
-		out, _, err := playOver(t, gateway, tt.command, strings.Fields(tt.args)...)
+		out, _, err := clitest.PlayOver(t, gateway, tt.command, strings.Fields(tt.args)...)
 		if got := said(); !strings.Contains(got, "ringkv: "+tt.says) || strings.Contains(out, tt.says) {
-			t.Errorf("%s %s says %q and %v, want %q", tt.command.name, tt.args, got, err, tt.says)
+			t.Errorf("%s %s says %q and %v, want %q", tt.command.Name, tt.args, got, err, tt.says)
 		}
 	}
 }

@@ -3,8 +3,6 @@
 package main
 
 import (
-	"context"
-	"errors"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -15,6 +13,8 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
+	"ringkv/deploy/ringkv/internal/cli"
+	"ringkv/deploy/ringkv/internal/clitest"
 	"ringkv/integration/inprocess"
 )
 
@@ -59,45 +59,36 @@ var questions = map[string]struct {
 
 func TestEachCommandThatAsksHasASafeguard(t *testing.T) {
 	for _, c := range commands {
-		flags, _, _ := c.newFlags()
-		row, isListed := questions[c.name]
+		flags, _ := c.NewFlags(cli.Program{})
+		row, isListed := questions[c.Name]
 		hasYes := flags.Lookup("yes") != nil
-		if (c.writes || hasYes) && !isListed {
-			t.Errorf("ringkv %s is missing from the table of questions", c.name)
+		if (c.Writes || hasYes) && !isListed {
+			t.Errorf("ringkv %s is missing from the table of questions", c.Name)
 		}
 		if hasYes && row.safeguard == neverAsks {
-			t.Errorf("ringkv %s has -yes, so it needs a safeguard in the table of questions", c.name)
+			t.Errorf("ringkv %s has -yes, so it needs a safeguard in the table of questions", c.Name)
 		}
 	}
 }
 
-var errNo = errors.New("the answer was no")
-
-// answerWith makes answer the user at the terminal, until the test ends.
-func answerWith(t *testing.T, answer func(question string) error) {
-	before := askUser
-	t.Cleanup(func() { askUser = before })
-	askUser = func(_ context.Context, question string) error { return answer(question) }
-}
-
 func TestAYesChangesOnlyTheListedKeys(t *testing.T) {
-	withCluster(t, oneNode, func(t *testing.T, c testCluster) {
-		c.outwaitSkew()
-		s, dir := clusterShell{testCluster: c, interrupted: t.Context()}, t.TempDir()
+	clitest.WithCluster(t, clitest.OneNode, func(t *testing.T, c clitest.Cluster) {
+		c.OutwaitSkew()
+		s, dir := c.Shell(), t.TempDir()
 		if err := os.WriteFile(filepath.Join(dir, "k"), []byte("new"), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		lock := func(key string) { s.gatewayKeys().acquire(key, "v", api.SessionBehaviorRelease) }
-		write := func(key string) { s.put(key, "theirs") }
+		lock := func(key string) { s.GatewayKeys().Lock(key, "v", api.SessionBehaviorRelease) }
+		write := func(key string) { s.Put(key, "theirs") }
 		for name, row := range questions {
 			if row.safeguard != conditional {
 				continue
 			}
 			prepare := func(folder string) (line string) {
-				s.put(folder+"/from/k", "old")
-				then := strings.Trim(c.send(http.MethodGet, "/kv/"+folder+"/from/k", "", nil).Get("ETag"), `"`)
-				s.put(folder+"/from/k", "v")
-				s.put(folder+"/other/k", "new")
+				s.Put(folder+"/from/k", "old")
+				then := strings.Trim(c.Send(http.MethodGet, "/kv/"+folder+"/from/k", "", nil).Get("ETag"), `"`)
+				s.Put(folder+"/from/k", "v")
+				s.Put(folder+"/other/k", "new")
 				return "ringkv " + strings.NewReplacer("$F", folder, "$DIR", dir, "$THEN", then).Replace(row.line)
 			}
 			for _, meanwhile := range []struct {
@@ -108,23 +99,23 @@ func TestAYesChangesOnlyTheListedKeys(t *testing.T) {
 				for _, flag := range []string{"", " -key-by-key"} {
 					folder := name + "/" + meanwhile.name + strings.TrimSpace(flag)
 					key, want := folder+"/from/"+meanwhile.key, "no question"
-					answerWith(t, func(string) error {
+					clitest.AnswerWith(t, func(string) error {
 						meanwhile.do(key)
-						want = s.keys(key)
+						want = s.Keys(key)
 						return nil
 					})
-					s.run(meanwhile.status, "", prepare(folder)+flag)
-					s.expectKeys(key, want)
+					s.Run(meanwhile.status, "", prepare(folder)+flag)
+					s.ExpectKeys(key, want)
 				}
 			}
 
 			line := prepare(name + "/held")
 			lock(name + "/held/from/k")
-			answerWith(t, func(string) error { return errNo })
-			s.run(1, "(ends the lock of|this changes) "+name+"/held/from/k, (?s:.*)the answer was no", line+" -q -include-locked")
+			clitest.AnswerWith(t, func(string) error { return clitest.ErrNo })
+			s.Run(1, "(ends the lock of|this changes) "+name+"/held/from/k, (?s:.*)the answer was no", line+" -q -include-locked")
 		}
-		s.put("semaphore/.lock", "{}")
-		s.run(1, "this changes semaphore/.lock, on which", "ringkv rm -r -include-locked semaphore/")
+		s.Put("semaphore/.lock", "{}")
+		s.Run(1, "this changes semaphore/.lock, on which", "ringkv rm -r -include-locked semaphore/")
 	})
 }
 
@@ -163,16 +154,16 @@ func TestAYesToAMigrationDoesNoMoreThanListed(t *testing.T) {
 			rows = append(rows, row{args, shown, shown, false}, row{args, shown, `"deletes":1,` + list(member, "app/b"), true})
 		}
 	}
-	said, tested := hints(t), map[string]bool{}
+	said, tested := clitest.Hints(t), map[string]bool{}
 	for _, tt := range rows {
 		tested[strings.Fields(tt.args)[0]] = true
-		requests := scriptedFolders(t, "200 {"+tt.shown+"}", "200 {"+tt.now+"}", "200 {}")
+		requests := clitest.ScriptedFolders(t, "200 {"+tt.shown+"}", "200 {"+tt.now+"}", "200 {}")
 		beforeQuestion := ""
-		answerWith(t, func(string) error {
+		clitest.AnswerWith(t, func(string) error {
 			beforeQuestion = said()
 			return nil
 		})
-		status, _, errs := ringkv(strings.Fields(tt.args + " -q app/")...)
+		status, _, errs := clitest.Run(t, strings.Fields(tt.args+" -q app/")...)
 		if strings.Contains(tt.shown, "app/a") && !strings.Contains(beforeQuestion, "app/a") {
 			t.Errorf("%s doesn't list %s before it asks:\n%s", tt.args, tt.shown, beforeQuestion)
 		}
@@ -194,114 +185,114 @@ func TestAYesToAMigrationDoesNoMoreThanListed(t *testing.T) {
 }
 
 func TestNoYesAcceptsAHarmOfAMove(t *testing.T) {
-	hints(t)
-	answerWith(t, func(string) error { return nil })
+	clitest.Hints(t)
+	clitest.AnswerWith(t, func(string) error { return nil })
 	for _, tt := range []struct{ command, plan, flag string }{
 		{"adopt", `200 {"keys":1,"unseen_holders":["app/lock"]}`, "-include-locked"},
 		{"release", `200 {"keys":1,"written_in_consul":["app/a"],"written_in_consul_count":1}`, "-replace"},
 		{"release", `200 {"keys":1,"ended_locks":["app/lock"],"ended_locks_count":1}`, "-replace"},
 	} {
 		for _, yes := range []string{"-yes", "-yes=false", "-dry-run"} {
-			requests := scriptedFolders(t, tt.plan)
-			status, _, errs := ringkv(tt.command, yes, "app/")
+			requests := clitest.ScriptedFolders(t, tt.plan)
+			status, _, errs := clitest.Run(t, tt.command, yes, "app/")
 			if got := requests(); status != 1 || len(got) != 1 || !strings.Contains(errs, "add "+tt.flag) {
 				t.Errorf("%s %s sends %q, and ends with %d: %s", tt.command, yes, got, status, errs)
 			}
 		}
-		scriptedFolders(t, tt.plan, "200 {}")
-		if status, _, errs := ringkv(tt.command, "-yes", tt.flag, "app/"); status != 0 {
+		clitest.ScriptedFolders(t, tt.plan, "200 {}")
+		if status, _, errs := clitest.Run(t, tt.command, "-yes", tt.flag, "app/"); status != 0 {
 			t.Errorf("%s %s ends with %d: %s", tt.command, tt.flag, status, errs)
 		}
 	}
 }
 
 func TestNoYesLetsAMirrorEndALock(t *testing.T) {
-	withRegions(t, func(t *testing.T, r *regions) {
-		r.source.store(inprocess.Keys{"app/a": "1"})
-		r.target.gatewayKeys().acquire("app/leader", "held", api.SessionBehaviorRelease)
-		r.mirror(1, "add -include-locked", "-yes", "-replace", "app/")
-		r.target.expectKeys("app/", inprocess.Keys{"app/leader": "held"})
-		r.mirror(0, "", "-yes", "-replace", "-include-locked", "app/")
-		r.target.expectKeys("app/", inprocess.Keys{"app/a": "1"})
+	clitest.WithRegions(t, func(t *testing.T, r *clitest.Regions) {
+		r.Source.Store(inprocess.Keys{"app/a": "1"})
+		r.Target.GatewayKeys().Lock("app/leader", "held", api.SessionBehaviorRelease)
+		r.Mirror(1, "add -include-locked", "-yes", "-replace", "app/")
+		r.Target.ExpectKeys("app/", inprocess.Keys{"app/leader": "held"})
+		r.Mirror(0, "", "-yes", "-replace", "-include-locked", "app/")
+		r.Target.ExpectKeys("app/", inprocess.Keys{"app/a": "1"})
 	})
 }
 
 func TestTheQuestionOfFinishCountsHeldLocks(t *testing.T) {
-	hints(t)
-	scriptedFolders(t, `200 {"deletes":3,"held_locks":["app/lock"],"held_locks_count":1}`)
+	clitest.Hints(t)
+	clitest.ScriptedFolders(t, `200 {"deletes":3,"held_locks":["app/lock"],"held_locks_count":1}`)
 	asked := ""
-	answerWith(t, func(question string) error {
+	clitest.AnswerWith(t, func(question string) error {
 		asked = question
-		return errNo
+		return clitest.ErrNo
 	})
-	ringkv("finish", "-include-locked", "app/")
+	clitest.Run(t, "finish", "-include-locked", "app/")
 	if !strings.HasPrefix(asked, "Delete 3 keys in Consul, and free 1 held lock there?") {
 		t.Errorf("the question is %q", asked)
 	}
 }
 
 func TestAYesErasesNoValueThatWasToStay(t *testing.T) {
-	withCluster(t, oneNode, func(t *testing.T, c testCluster) {
-		c.outwaitSkew()
-		keys := c.gatewayKeys()
-		keys.put("app/k", "leaked")
-		keys.put("app/k", "rotated")
-		answerWith(t, func(string) error {
-			keys.put("app/k", "mistake")
+	clitest.WithCluster(t, clitest.OneNode, func(t *testing.T, c clitest.Cluster) {
+		c.OutwaitSkew()
+		keys := c.GatewayKeys()
+		keys.Store("app/k", "leaked")
+		keys.Store("app/k", "rotated")
+		clitest.AnswerWith(t, func(string) error {
+			keys.Store("app/k", "mistake")
 			return nil
 		})
-		c.expect(1, "nothing was erased: app/k has changed", "erase", "app/k")
-		c.expect(0, "rotated", "log", "app/k")
-		answerWith(t, func(string) error { return nil })
-		c.expect(0, "", "erase", "app/k")
+		c.Expect(1, "nothing was erased: app/k has changed", "erase", "app/k")
+		c.Expect(0, "rotated", "log", "app/k")
+		clitest.AnswerWith(t, func(string) error { return nil })
+		c.Expect(0, "", "erase", "app/k")
 	})
 }
 
 func TestAYesToAMirrorReplacesOnlyTheListedKeys(t *testing.T) {
-	withRegions(t, func(t *testing.T, r *regions) {
-		r.source.store(inprocess.Keys{"app/listed": "1", "app/equal": "1"})
-		r.mirror(0, "up to date", "-once", "app/")
-		r.target.expect(0, "is promoted", "promote", "app/")
-		r.target.gatewayKeys().acquire("app/listed", "held", api.SessionBehaviorRelease)
-		r.source.store(inprocess.NumberedKeys("app/new/", 1100, "1")) // they take two steps
+	clitest.WithRegions(t, func(t *testing.T, r *clitest.Regions) {
+		r.Source.Store(inprocess.Keys{"app/listed": "1", "app/equal": "1"})
+		r.Mirror(0, "up to date", "-once", "app/")
+		r.Target.Expect(0, "is promoted", "promote", "app/")
+		r.Target.GatewayKeys().Lock("app/listed", "held", api.SessionBehaviorRelease)
+		r.Source.Store(inprocess.NumberedKeys("app/new/", 1100, "1")) // they take two steps
 
 		// A listed key changes, so the command asks again.
 		asked := 0
-		answerWith(t, func(string) error {
+		clitest.AnswerWith(t, func(string) error {
 			asked++
 			if asked > 1 {
-				return errNo
+				return clitest.ErrNo
 			}
-			said := r.target.hints()
+			said := r.Target.Hints()
 			for _, want := range []string{"this changes app/listed", "creates 1100 keys", "is promoted"} {
 				if !strings.Contains(said, want) {
 					t.Errorf("the question lacks %q:\n%s", want, said)
 				}
 			}
-			r.target.gatewayKeys().put("app/listed", "theirs")
+			r.Target.GatewayKeys().Store("app/listed", "theirs")
 			return nil
 		})
-		r.mirror(1, "nothing was changed", "-q", "-replace", "app/")
-		r.target.expectKeys("app/", inprocess.Keys{"app/listed": "theirs", "app/equal": "1"})
+		r.Mirror(1, "nothing was changed", "-q", "-replace", "app/")
+		r.Target.ExpectKeys("app/", inprocess.Keys{"app/listed": "theirs", "app/equal": "1"})
 
 		// The source loses another key, and the second step fails, so that the mirror reads the source anew.
 		asked = 0
-		answerWith(t, func(string) error {
+		clitest.AnswerWith(t, func(string) error {
 			asked++
 			if asked > 1 {
-				return errNo
+				return clitest.ErrNo
 			}
-			r.source.store(inprocess.Keys{"app/equal": ""})
+			r.Source.Store(inprocess.Keys{"app/equal": ""})
 			return nil
 		})
 		var steps atomic.Int64
-		r.target.setInterceptor(func(w http.ResponseWriter, req *http.Request, gateway http.Handler) {
+		r.Target.SetInterceptor(func(w http.ResponseWriter, req *http.Request, gateway http.Handler) {
 			if strings.HasPrefix(req.URL.Path, "/mirrors/") && steps.Add(1) == 2 {
 				panic(http.ErrAbortHandler)
 			}
 			gateway.ServeHTTP(w, req)
 		})
-		r.mirror(1, "these keys stay", "-replace", "app/")
-		r.target.gatewayKeys().expect("app/equal", "1")
+		r.Mirror(1, "these keys stay", "-replace", "app/")
+		r.Target.GatewayKeys().Expect("app/equal", "1")
 	})
 }

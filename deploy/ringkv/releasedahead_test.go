@@ -16,6 +16,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
+	"ringkv/deploy/ringkv/internal/clitest"
 	"ringkv/hashring/protocol/record"
 	"ringkv/integration/inprocess"
 )
@@ -42,67 +43,67 @@ func TestKeysDatedAheadByARelease(t *testing.T) {
 	}
 	decodeArchived(t, archive, "expected.json", &stored)
 	want, ahead := stored.Keys, stored.Ahead
-	withCluster(t, smallCluster, func(t *testing.T, empty testCluster) {
-		r := &regions{t: t, target: region{testCluster: empty}}
-		r.target.stopAll() // days pass quickly only while nothing runs
+	clitest.WithCluster(t, clitest.SmallCluster, func(t *testing.T, empty clitest.Cluster) {
+		r := &clitest.Regions{T: t, Target: clitest.Region{Cluster: empty}}
+		stopAll(r.Target) // days pass quickly only while nothing runs
 		time.Sleep(time.Until(stored.Stopped))
-		r.target.startAll()
-		r.source = r.addRegion(9001, inprocess.Options{})
-		c := r.source
-		c.stopAll()
-		c.replaceState(archive, ".")
-		c.startAll()
-		lead := func(key string) time.Duration { return time.Until(c.records("future/")[key].Known().Time()) }
+		startAll(r.Target)
+		r.Source = r.AddRegion(9001, inprocess.Options{})
+		c := r.Source
+		stopAll(c)
+		replaceState(c, archive, ".")
+		startAll(c)
+		lead := func(key string) time.Duration { return time.Until(c.Records("future/")[key].Known().Time()) }
 		for _, key := range ahead {
 			if lead(key) < 12*time.Hour {
 				t.Fatalf("%s is dated only %v ahead", key, lead(key))
 			}
 		}
-		r.expectInBackupAndLog("future/", want)
+		expectInBackupAndLog(r, "future/", want)
 
-		c.put("/kv/"+ahead[0], "", []byte("replaced at once"))
-		c.put("/kv/"+ahead[0], "", []byte("put"))
-		c.send("DELETE", "/kv/"+ahead[1], "", nil)
-		committed, _, _, err := c.ConsulClient(t, c.addr).KV().Txn(api.KVTxnOps{
+		c.Put("/kv/"+ahead[0], "", []byte("replaced at once"))
+		c.Put("/kv/"+ahead[0], "", []byte("put"))
+		c.Send("DELETE", "/kv/"+ahead[1], "", nil)
+		committed, _, _, err := c.ConsulClient(t, c.Addr).KV().Txn(api.KVTxnOps{
 			{Verb: api.KVSet, Key: ahead[2], Value: []byte("shared")},
 			{Verb: api.KVSet, Key: "future/shared", Value: []byte("shared")},
 		}, nil)
 		if !committed || err != nil {
 			t.Fatalf("a transaction with a key that is dated ahead: %v, %v", committed, err)
 		}
-		c.put("/kv/future/plain", "", []byte("still today"))
+		c.Put("/kv/future/plain", "", []byte("still today"))
 		maps.Copy(want, inprocess.Keys{ahead[0]: "put", ahead[2]: "shared", "future/shared": "shared",
 			"future/plain": "still today"})
 		delete(want, ahead[1])
 		if lead("future/plain") > record.DefaultMaxSkew {
 			t.Errorf("another key is dated %v ahead", lead("future/plain"))
 		}
-		r.target.expect(0, "", "restore", r.expectInBackupAndLog("future/", want))
-		r.target.expectKeys("future/", want)
+		r.Target.Expect(0, "", "restore", expectInBackupAndLog(r, "future/", want))
+		r.Target.ExpectKeys("future/", want)
 	})
 }
 
 // expectInBackupAndLog checks that a new backup of the source, and its log, have exactly these keys in a folder. It
 // returns the backup's place.
-func (r *regions) expectInBackupAndLog(folder string, want inprocess.Keys) (place string) {
-	r.t.Helper()
-	place = r.t.TempDir()
-	r.target.expect(0, "", "backup", "-gateway", r.source.url, place)
+func expectInBackupAndLog(r *clitest.Regions, folder string, want inprocess.Keys) (place string) {
+	r.T.Helper()
+	place = r.T.TempDir()
+	r.Target.Expect(0, "", "backup", "-gateway", r.Source.URL, place)
 	files, _ := filepath.Glob(filepath.Join(place, "*.gz")) // the pattern is valid
-	unzipped, err := gzip.NewReader(bytes.NewReader(readFile(r.t, files[0])))
+	unzipped, err := gzip.NewReader(bytes.NewReader(clitest.ReadFile(r.T, files[0])))
 	if err != nil {
-		r.t.Fatal(err)
+		r.T.Fatal(err)
 	}
 	backup, err := io.ReadAll(unzipped)
 	if err != nil {
-		r.t.Fatal(err)
+		r.T.Fatal(err)
 	}
-	for name, lines := range map[string][]byte{"backup": backup, "log": r.source.fetch("/log/" + folder + "?values=100")} {
+	for name, lines := range map[string][]byte{"backup": backup, "log": r.Source.Fetch("/log/" + folder + "?values=100")} {
 		got := inprocess.Keys{}
 		for line := range bytes.Lines(lines) {
 			var change struct{ Key, Value, Change string }
 			if err := json.Unmarshal(line, &change); err != nil {
-				r.t.Fatal(err)
+				r.T.Fatal(err)
 			}
 			if change.Change == "delete" {
 				delete(got, change.Key)
@@ -111,7 +112,7 @@ func (r *regions) expectInBackupAndLog(folder string, want inprocess.Keys) (plac
 			}
 		}
 		if err := want.Differences(got); err != nil {
-			r.t.Errorf("the %s: %v", name, err)
+			r.T.Errorf("the %s: %v", name, err)
 		}
 	}
 	return place

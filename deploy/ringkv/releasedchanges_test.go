@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"ringkv/deploy/ringkv/internal/clitest"
 	"ringkv/integration/inprocess"
 )
 
@@ -37,27 +38,28 @@ func TestChangeFilesOfARelease(t *testing.T) {
 			if err := os.CopyFS(place, os.DirFS(filepath.Join(backupsOf013, folder))); err != nil {
 				t.Fatal(err)
 			}
-			withStoppedRelease(t, stopped013, func(t *testing.T, r *regions, want stoppedAnswers) {
+			withStoppedRelease(t, stopped013, func(t *testing.T, r *clitest.Regions, want stoppedAnswers) {
 				log := func() string {
-					return r.target.expect(0, "", slices.Concat([]string{"log", "-json", "-from", place}, flags.read, []string{"app/"})...)
+					return r.Target.Expect(0, "", slices.Concat([]string{"log", "-json", "-from", place}, flags.read,
+						[]string{"app/"})...)
 				}
 				expectAt := func(at, config string, others inprocess.Keys) {
 					t.Helper()
-					r.target.expect(0, "", slices.Concat([]string{"restore", "-at", at, "-only", "app/", "-replace", "-delete", "-yes"},
+					r.Target.Expect(0, "", slices.Concat([]string{"restore", "-at", at, "-only", "app/", "-replace", "-delete", "-yes"},
 						flags.read, []string{place})...)
 					others["app/config"] = config
 					others["app/a"], others["app/b"], others["app/flagged"], others["app/typed"] = "1", "2", "\x00\xff", "{}"
-					r.target.expectKeys("app/", others)
+					r.Target.ExpectKeys("app/", others)
 				}
 				expectReleasedLines(t, "the log of the change files", log(), want.Log)
 				expectAt(want.Between, "two", inprocess.Keys{"app/gone": "soon"})
 
-				r.target.expect(0, "", "put", "-gateway", r.source.url, "-m", "after the upgrade", "app/config", "four")
+				r.Target.Expect(0, "", "put", "-gateway", r.Source.URL, "-m", "after the upgrade", "app/config", "four")
 				time.Sleep(time.Minute)
 				upgraded := time.Now().UTC().Format(time.RFC3339Nano)
 				time.Sleep(time.Minute)
-				r.source.put("/kv/app/config", "", []byte("five"))
-				r.target.expect(0, "", slices.Concat([]string{"backup", "-gateway", r.source.url}, flags.write, []string{place})...)
+				r.Source.Put("/kv/app/config", "", []byte("five"))
+				r.Target.Expect(0, "", slices.Concat([]string{"backup", "-gateway", r.Source.URL}, flags.write, []string{place})...)
 				// The log fails if the chain has a gap.
 				if got := log(); !strings.Contains(got, "ticket 4711") || !strings.Contains(got, "after the upgrade") {
 					t.Errorf("the log doesn't have the reasons of both releases:\n%s", got)

@@ -10,10 +10,11 @@ import (
 	"testing"
 	"time"
 
+	"ringkv/deploy/ringkv/internal/clitest"
 	"ringkv/integration/inprocess"
 )
 
-// Two clusters of release 0.12 ran in withRegionsOf, each with one node:
+// Two clusters of release 0.12 ran in WithRegionsOf, each with one node:
 //
 //	jobs/state gets 8 values, and is deleted ─► the source's disk is replaced, and backfills ─► small/ is mirrored twice
 //	─► the first copy of app/ is interrupted after 28 of its 34 large values ─► the target begins to adopt old/, while a
@@ -23,62 +24,62 @@ import (
 const regionsOf012 = "testdata/regions-d3cb8ad0.zip"
 
 func TestPagedMirrorsOfARelease(t *testing.T) {
-	withReleasedRegions(t, regionsOf012, func(t *testing.T, r *regions, want releasedAnswers) {
-		r.target.expectCheckpoints(want)
+	withReleasedRegions(t, regionsOf012, func(t *testing.T, r *clitest.Regions, want releasedAnswers) {
+		expectCheckpoints(r.Target, want)
 		for _, folder := range []string{"app/", "small/"} {
-			for key, rec := range r.target.records(folder) {
+			for key, rec := range r.Target.Records(folder) {
 				if !rec.Version.IsMirrored() {
 					t.Errorf("the version %v of %s isn't taken for that of a mirror's step", rec.Version, key)
 				}
 			}
 		}
 
-		r.source.store(inprocess.Keys{"app/000": "", "app/001": "changed", "app/0000": "new"})
-		r.source.bytes.Store(0)
-		r.mirror(0, "up to date", "-once", "app/")
+		r.Source.Store(inprocess.Keys{"app/000": "", "app/001": "changed", "app/0000": "new"})
+		r.Source.Bytes.Store(0)
+		r.Mirror(0, "up to date", "-once", "app/")
 		const copied = 28
-		if got, most := r.source.bytes.Load(), int64(bulkKeys-copied+1)*bulkValueBytes; got > most {
+		if got, most := r.Source.Bytes.Load(), int64(clitest.BulkKeys-copied+1)*clitest.BulkValueBytes; got > most {
 			t.Errorf("the rest of the first copy takes %d bytes, want at most %d", got, most)
 		}
-		r.expectEqual()
+		r.ExpectEqual()
 
-		r.source.store(inprocess.Keys{"small/a": "3", "small/b": ""})
-		r.mirror(0, "up to date", "-once", "small/")
-		r.target.expectKeys("small/", inprocess.Keys{"small/a": "3", "small/c": "1"})
+		r.Source.Store(inprocess.Keys{"small/a": "3", "small/b": ""})
+		r.Mirror(0, "up to date", "-once", "small/")
+		r.Target.ExpectKeys("small/", inprocess.Keys{"small/a": "3", "small/c": "1"})
 	})
 }
 
 func TestInterruptedAdoptionOfARelease(t *testing.T) {
-	withReleasedRegions(t, regionsOf012, func(t *testing.T, r *regions, _ releasedAnswers) {
-		r.target.Restart(t, "g1", "-from-consul", "old/")
-		r.target.WaitWhole(t)
-		if folders := r.target.fetch("/folders"); !strings.Contains(string(folders), "-journal-") {
+	withReleasedRegions(t, regionsOf012, func(t *testing.T, r *clitest.Regions, _ releasedAnswers) {
+		r.Target.Restart(t, "g1", "-from-consul", "old/")
+		r.Target.WaitWhole(t)
+		if folders := r.Target.Fetch("/folders"); !strings.Contains(string(folders), "-journal-") {
 			t.Fatalf("the move is missing in %s", folders)
 		}
 		time.Sleep(2 * time.Minute) // a gateway waits so long for a heartbeat
-		r.await("the end of the move, whose mover has died", func() bool {
-			return !strings.Contains(string(r.target.fetch("/folders")), "-journal-")
+		r.Await("the end of the move, whose mover has died", func() bool {
+			return !strings.Contains(string(r.Target.Fetch("/folders")), "-journal-")
 		})
-		r.target.expect(0, "", "adopt", "-yes", "old/")
-		r.target.expectKeys("old/", inprocess.Keys{"old/a": "2", "old/b": "1", "old/new": "1"})
+		r.Target.Expect(0, "", "adopt", "-yes", "old/")
+		r.Target.ExpectKeys("old/", inprocess.Keys{"old/a": "2", "old/b": "1", "old/new": "1"})
 	})
 }
 
 func TestBackfilledHistoryOfARelease(t *testing.T) {
-	withReleasedRegions(t, regionsOf012, func(t *testing.T, r *regions, want releasedAnswers) {
+	withReleasedRegions(t, regionsOf012, func(t *testing.T, r *clitest.Regions, want releasedAnswers) {
 		if len(want.History) == 0 {
 			t.Fatal("the archive has no old values")
 		}
 		for path, value := range want.History {
-			if got := string(r.source.fetch(path)); got != value {
+			if got := string(r.Source.Fetch(path)); got != value {
 				t.Errorf("GET %s = %.40q, want %.40q", path, got, value)
 			}
 		}
-		r.source.Stop(t, "n1") // which writes history.json again
+		r.Source.Stop(t, "n1") // which writes history.json again
 		var manifest struct {
 			Allowance int64 `json:"backfill_allowance_bytes"`
 		}
-		text, err := os.ReadFile(filepath.Join(r.source.NodeData("n1"), "history.json"))
+		text, err := os.ReadFile(filepath.Join(r.Source.NodeData("n1"), "history.json"))
 		if err == nil {
 			err = json.Unmarshal(text, &manifest)
 		}

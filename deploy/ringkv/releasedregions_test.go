@@ -20,10 +20,11 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
+	"ringkv/deploy/ringkv/internal/clitest"
 	"ringkv/integration/inprocess"
 )
 
-// Two clusters of release 0.9 ran in withRegionsOf, each with one node. The source had -history-size 1MiB:
+// Two clusters of release 0.9 ran in WithRegionsOf, each with one node. The source had -history-size 1MiB:
 //
 //	jobs/heartbeat gets 80 values of 20 kB, and jobs/config 8 small ones ─► history is thinned
 //	─► app/ is mirrored, and promoted ─► global/ is mirrored into default/, without private/ ─► SIGTERM
@@ -41,7 +42,7 @@ type releasedAnswers struct {
 }
 
 // withReleasedRegions starts today's programs on an archive's data, at the fake time at which the release stopped.
-func withReleasedRegions(t *testing.T, file string, body func(t *testing.T, r *regions, want releasedAnswers)) {
+func withReleasedRegions(t *testing.T, file string, body func(t *testing.T, r *clitest.Regions, want releasedAnswers)) {
 	archive, err := zip.OpenReader(file)
 	if err != nil {
 		t.Fatal(err)
@@ -49,59 +50,59 @@ func withReleasedRegions(t *testing.T, file string, body func(t *testing.T, r *r
 	defer archive.Close()
 	var want releasedAnswers
 	decodeArchived(t, archive, "expected.json", &want)
-	withRegions(t, func(t *testing.T, r *regions) {
-		both := map[string]region{"source": r.source, "target": r.target}
+	clitest.WithRegions(t, func(t *testing.T, r *clitest.Regions) {
+		both := map[string]clitest.Region{"source": r.Source, "target": r.Target}
 		for name, c := range both {
-			c.stopAll()
-			c.replaceState(archive, name)
+			stopAll(c)
+			replaceState(c, archive, name)
 		}
 		time.Sleep(time.Until(want.Stopped))
 		for _, c := range both {
-			c.startAll()
+			startAll(c)
 		}
 		body(t, r, want)
 	})
 }
 
-func (r region) stopAll() {
+func stopAll(r clitest.Region) {
 	for _, name := range slices.Concat(r.Gateways(), r.Nodes()) {
-		r.Stop(r.t, name)
+		r.Stop(r.T, name)
 	}
 }
 
-func (r region) startAll() {
+func startAll(r clitest.Region) {
 	for _, name := range slices.Concat(r.Nodes(), r.Gateways()) {
-		r.Start(r.t, name)
+		r.Start(r.T, name)
 	}
-	r.WaitWhole(r.t)
+	r.WaitWhole(r.T)
 }
 
 // replaceState gives a stopped cluster the data and the keys in Consul that a folder of the archive has.
-func (r region) replaceState(archive fs.FS, folder string) {
+func replaceState(r clitest.Region, archive fs.FS, folder string) {
 	for _, id := range r.Nodes() {
-		r.Wipe(r.t, id)
+		r.Wipe(r.T, id)
 		data, err := fs.Sub(archive, path.Join(folder, id))
 		if err == nil {
 			err = os.CopyFS(r.NodeData(id), data)
 		}
 		if err != nil {
-			r.t.Fatal(err)
+			r.T.Fatal(err)
 		}
 	}
-	consul := r.ConsulClient(r.t, inprocess.ConsulAddress).KV()
+	consul := r.ConsulClient(r.T, inprocess.ConsulAddress).KV()
 	if _, err := consul.DeleteTree("ringkv/", nil); err != nil {
-		r.t.Fatal(err)
+		r.T.Fatal(err)
 	}
 	var pairs api.KVPairs
-	decodeArchived(r.t, archive, path.Join(folder, "consul.json"), &pairs)
+	decodeArchived(r.T, archive, path.Join(folder, "consul.json"), &pairs)
 	slices.SortFunc(pairs, func(a, b *api.KVPair) int { return cmp.Compare(a.ModifyIndex, b.ModifyIndex) })
 	put := func(pair *api.KVPair) (index uint64) {
 		if _, err := consul.Put(pair, nil); err != nil {
-			r.t.Fatal(err)
+			r.T.Fatal(err)
 		}
 		stored, _, err := consul.Get(pair.Key, nil)
 		if err != nil {
-			r.t.Fatal(err)
+			r.T.Fatal(err)
 		}
 		return stored.ModifyIndex
 	}
@@ -128,34 +129,34 @@ func decodeArchived(t *testing.T, archive fs.FS, name string, into any) {
 }
 
 // expectCheckpoints checks that each member of the released checkpoints still has its value.
-func (r region) expectCheckpoints(want releasedAnswers) {
-	r.t.Helper()
+func expectCheckpoints(r clitest.Region, want releasedAnswers) {
+	r.T.Helper()
 	var got releasedAnswers
-	err := json.Unmarshal(r.fetch("/mirrors"), &got)
+	err := json.Unmarshal(r.Fetch("/mirrors"), &got)
 	if err != nil || len(got.Mirrors) != len(want.Mirrors) {
-		r.t.Fatalf("the checkpoints are %v (%v), want %v", got.Mirrors, err, want.Mirrors)
+		r.T.Fatalf("the checkpoints are %v (%v), want %v", got.Mirrors, err, want.Mirrors)
 	}
 	for i, members := range want.Mirrors {
 		for name, value := range members {
 			if !reflect.DeepEqual(got.Mirrors[i][name], value) {
-				r.t.Errorf("%q of %s is %v, want %v", name, members["folder"], got.Mirrors[i][name], value)
+				r.T.Errorf("%q of %s is %v, want %v", name, members["folder"], got.Mirrors[i][name], value)
 			}
 		}
 	}
 }
 
 func TestThinnedHistoryOfARelease(t *testing.T) {
-	withReleasedRegions(t, regionsOf09, func(t *testing.T, r *regions, want releasedAnswers) {
+	withReleasedRegions(t, regionsOf09, func(t *testing.T, r *clitest.Regions, want releasedAnswers) {
 		if len(want.History) == 0 || len(want.Dropped) == 0 {
 			t.Fatal("the archive lacks kept or dropped values")
 		}
 		for path, value := range want.History {
-			if got := string(r.source.fetch(path)); got != value {
+			if got := string(r.Source.Fetch(path)); got != value {
 				t.Errorf("GET %s = %.40q, want %.40q", path, got, value)
 			}
 		}
 		for _, path := range want.Dropped {
-			resp, err := r.source.http.Get("http://" + r.source.addr + path)
+			resp, err := r.Source.HTTP.Get("http://" + r.Source.Addr + path)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -169,14 +170,14 @@ func TestThinnedHistoryOfARelease(t *testing.T) {
 }
 
 func TestMirrorsOfARelease(t *testing.T) {
-	withReleasedRegions(t, regionsOf09, func(t *testing.T, r *regions, want releasedAnswers) {
-		r.target.expectCheckpoints(want)
+	withReleasedRegions(t, regionsOf09, func(t *testing.T, r *clitest.Regions, want releasedAnswers) {
+		expectCheckpoints(r.Target, want)
 
 		// Only a mirror that accepts the checkpoint and its digest may change or delete keys of the copy.
-		r.source.store(inprocess.Keys{"global/a": "3", "global/b": "", "app/a": "late"})
-		r.mirror(0, "up to date", "-once", "-exclude", "private/", "global/", "default/")
-		r.mirror(1, "app/ is promoted", "app/")
-		r.target.expectKeys("", inprocess.Keys{
+		r.Source.Store(inprocess.Keys{"global/a": "3", "global/b": "", "app/a": "late"})
+		r.Mirror(0, "up to date", "-once", "-exclude", "private/", "global/", "default/")
+		r.Mirror(1, "app/ is promoted", "app/")
+		r.Target.ExpectKeys("", inprocess.Keys{
 			"app/a": "1", "default/a": "3", "default/flags": "1", "default/typed": "\x00\xff",
 		})
 	})

@@ -15,6 +15,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
+	"ringkv/deploy/ringkv/internal/clitest"
 	"ringkv/integration/inprocess"
 )
 
@@ -23,7 +24,7 @@ import (
 //	app/ gets three rounds of puts, a transaction and a deletion ─► a session acquires locks/held ─► backupsOf012 ─► SIGTERM
 //
 // The archive has the same layout as regionsOf09, without a target. Never replace it.
-var stopped012 = stoppedRelease{"testdata/locked-d3cb8ad0.zip", oneNode}
+var stopped012 = stoppedRelease{"testdata/locked-d3cb8ad0.zip", clitest.OneNode}
 
 // Two clusters of release 0.13 ran as processes, with the stand-in for Consul. Their upgrade was final. The source had three
 // nodes and three gateways, and the target one of each:
@@ -56,7 +57,7 @@ type stoppedAnswers struct {
 
 // withStoppedRelease is withReleasedRegions for a source whose Consul still has the session of its lock. The target is
 // empty unless the archive has one.
-func withStoppedRelease(t *testing.T, s stoppedRelease, body func(t *testing.T, r *regions, want stoppedAnswers)) {
+func withStoppedRelease(t *testing.T, s stoppedRelease, body func(t *testing.T, r *clitest.Regions, want stoppedAnswers)) {
 	archive, err := zip.OpenReader(s.file)
 	if err != nil {
 		t.Fatal(err)
@@ -64,31 +65,31 @@ func withStoppedRelease(t *testing.T, s stoppedRelease, body func(t *testing.T, 
 	defer archive.Close()
 	var want stoppedAnswers
 	decodeArchived(t, archive, "expected.json", &want)
-	withRegionsOf(t, s.source, oneNode, func(t *testing.T, r *regions) {
-		r.source.stopAll()
-		r.target.stopAll()
-		r.source.replaceState(archive, "source")
+	clitest.WithRegionsOf(t, s.source, clitest.OneNode, func(t *testing.T, r *clitest.Regions) {
+		stopAll(r.Source)
+		stopAll(r.Target)
+		replaceState(r.Source, archive, "source")
 		if _, err := fs.Stat(archive, "target"); err == nil {
-			r.target.replaceState(archive, "target")
+			replaceState(r.Target, archive, "target")
 		}
 		time.Sleep(time.Until(want.Stopped))
 		for id := ""; id != want.Session; { // the stand-in numbers its sessions
-			id = r.source.newSession()
+			id = newSession(r.Source)
 			if id > want.Session {
 				t.Fatalf("Consul's sessions have passed %s", want.Session)
 			}
 		}
-		r.source.startAll()
-		r.target.startAll()
+		startAll(r.Source)
+		startAll(r.Target)
 		body(t, r, want)
 	})
 }
 
-func (r region) newSession() string {
-	r.t.Helper()
-	id, _, err := r.ConsulClient(r.t, inprocess.ConsulAddress).Session().CreateNoChecks(nil, nil)
+func newSession(r clitest.Region) string {
+	r.T.Helper()
+	id, _, err := r.ConsulClient(r.T, inprocess.ConsulAddress).Session().CreateNoChecks(nil, nil)
 	if err != nil {
-		r.t.Fatal(err)
+		r.T.Fatal(err)
 	}
 	return id
 }
@@ -114,18 +115,18 @@ func expectReleasedLines(t *testing.T, what, got, want string) {
 }
 
 // expectReleasedState checks the keys with their indexes and locks, the point-in-time reads, and the logs.
-func (r region) expectReleasedState(want stoppedAnswers) {
-	r.t.Helper()
+func expectReleasedState(r clitest.Region, want stoppedAnswers) {
+	r.T.Helper()
 	if len(want.Pairs) == 0 || len(want.History) == 0 {
-		r.t.Fatal("the archive has no keys or no history")
+		r.T.Fatal("the archive has no keys or no history")
 	}
 	const all = "/v1/kv/?recurse"
 	var pairs api.KVPairs
-	if text := r.fetch(all); json.Unmarshal(text, &pairs) != nil || !reflect.DeepEqual(pairs, want.Pairs) {
-		r.t.Errorf("GET %s = %s, want the Pairs of expected.json", all, text)
+	if text := r.Fetch(all); json.Unmarshal(text, &pairs) != nil || !reflect.DeepEqual(pairs, want.Pairs) {
+		r.T.Errorf("GET %s = %s, want the Pairs of expected.json", all, text)
 	}
 	for path, lines := range want.History {
-		expectReleasedLines(r.t, "GET "+path, string(r.fetch(path)), lines)
+		expectReleasedLines(r.T, "GET "+path, string(r.Fetch(path)), lines)
 	}
 }
 
@@ -135,11 +136,11 @@ func TestAStoppedClusterOfARelease(t *testing.T) {
 	}
 }
 
-func goOnAfterRelease(t *testing.T, r *regions, want stoppedAnswers) {
+func goOnAfterRelease(t *testing.T, r *clitest.Regions, want stoppedAnswers) {
 	time.Sleep(2 * time.Minute) // the upgrade becomes final, and the nodes would free a lock without a session
-	r.source.expectReleasedState(want)
+	expectReleasedState(r.Source, want)
 
-	kv := r.source.ConsulClient(t, r.source.addr).KV()
+	kv := r.Source.ConsulClient(t, r.Source.Addr).KV()
 	get := func(key string) *api.KVPair {
 		t.Helper()
 		pair, _, err := kv.Get(key, nil)
@@ -149,16 +150,16 @@ func goOnAfterRelease(t *testing.T, r *regions, want stoppedAnswers) {
 		return pair
 	}
 	created := get("app/config").CreateIndex
-	r.source.put("/v1/kv/app/config", "", []byte("today"))
+	r.Source.Put("/v1/kv/app/config", "", []byte("today"))
 	if got := get("app/config"); got.CreateIndex != created {
 		t.Errorf("after a PUT, app/config is %+v, want the CreateIndex %d", got, created)
 	}
 
-	rival := &api.KVPair{Key: "locks/held", Session: r.source.newSession()}
+	rival := &api.KVPair{Key: "locks/held", Session: newSession(r.Source)}
 	if held, _, err := kv.Acquire(rival, nil); held || err != nil || get(rival.Key).Session != want.Session {
 		t.Fatalf("?acquire by a second session = %v, %v, and the lock is %+v", held, err, get(rival.Key))
 	}
-	if _, err := r.source.ConsulClient(t, inprocess.ConsulAddress).Session().Destroy(want.Session, nil); err != nil {
+	if _, err := r.Source.ConsulClient(t, inprocess.ConsulAddress).Session().Destroy(want.Session, nil); err != nil {
 		t.Fatal(err)
 	}
 	time.Sleep(time.Minute)
@@ -199,34 +200,34 @@ func TestTheSampleOfFormat6HasItsNewMembers(t *testing.T) {
 
 // In the end, every node has only what it has backfilled from the released voids and old lines.
 func TestRacesOfAReleaseOutlastNewDisks(t *testing.T) {
-	withStoppedRelease(t, stopped013, func(t *testing.T, r *regions, want stoppedAnswers) {
-		for _, id := range r.source.Nodes() {
-			r.source.Kill(t, id)
-			r.source.Wipe(t, id)
-			r.source.Start(t, id)
-			r.source.WaitWhole(t)
+	withStoppedRelease(t, stopped013, func(t *testing.T, r *clitest.Regions, want stoppedAnswers) {
+		for _, id := range r.Source.Nodes() {
+			r.Source.Kill(t, id)
+			r.Source.Wipe(t, id)
+			r.Source.Start(t, id)
+			r.Source.WaitWhole(t)
 			time.Sleep(time.Minute) // for the backfill
 		}
-		r.source.expectReleasedState(want)
+		expectReleasedState(r.Source, want)
 	})
 }
 
 func TestABookmarkedMirrorOfARelease(t *testing.T) {
-	withStoppedRelease(t, stopped013, func(t *testing.T, r *regions, want stoppedAnswers) {
-		r.target.expectCheckpoints(want.releasedAnswers)
-		r.source.store(inprocess.Keys{"app/a": "3", "app/b": ""})
-		r.mirror(0, "up to date", "-once", "app/", "copy/")
-		r.target.expectKeys("copy/", inprocess.Keys{
+	withStoppedRelease(t, stopped013, func(t *testing.T, r *clitest.Regions, want stoppedAnswers) {
+		expectCheckpoints(r.Target, want.releasedAnswers)
+		r.Source.Store(inprocess.Keys{"app/a": "3", "app/b": ""})
+		r.Mirror(0, "up to date", "-once", "app/", "copy/")
+		r.Target.ExpectKeys("copy/", inprocess.Keys{
 			"copy/a": "3", "copy/config": "three", "copy/flagged": "\x00\xff", "copy/typed": "{}",
 		})
 	})
 }
 
 func TestMarksAndFinishedFoldersOfARelease(t *testing.T) {
-	withStoppedRelease(t, stopped013, func(t *testing.T, r *regions, _ stoppedAnswers) {
-		r.target.Restart(t, "g1", "-from-consul", "finished/,returned/")
-		r.target.WaitWhole(t)
-		consul := r.target.ConsulClient(t, inprocess.ConsulAddress).KV()
+	withStoppedRelease(t, stopped013, func(t *testing.T, r *clitest.Regions, _ stoppedAnswers) {
+		r.Target.Restart(t, "g1", "-from-consul", "finished/,returned/")
+		r.Target.WaitWhole(t)
+		consul := r.Target.ConsulClient(t, inprocess.ConsulAddress).KV()
 
 		// Only the marks tell ringkv's old copies of these keys from writes that nobody has seen, which an adoption names.
 		if _, err := consul.Put(&api.KVPair{Key: "returned/a", Value: []byte("3")}, nil); err != nil {
@@ -235,11 +236,11 @@ func TestMarksAndFinishedFoldersOfARelease(t *testing.T) {
 		if _, err := consul.Delete("returned/new", nil); err != nil {
 			t.Fatal(err)
 		}
-		status, _, errs := r.target.ringkv("adopt", "-yes", "returned/")
+		status, _, errs := r.Target.Ringkv("adopt", "-yes", "returned/")
 		if status != 0 || strings.Contains(errs, "returned/new") {
 			t.Errorf("the adoption ends with %d, want 0 and no warning about a key:\n%s", status, errs)
 		}
-		r.target.expectKeys("returned/", inprocess.Keys{"returned/a": "3", "returned/b": "1"})
+		r.Target.ExpectKeys("returned/", inprocess.Keys{"returned/a": "3", "returned/b": "1"})
 
 		// Only the list of finished folders tells the deletion of finished/sub/b from this one.
 		if _, err := consul.Delete("finished/a", nil); err != nil {
@@ -248,7 +249,7 @@ func TestMarksAndFinishedFoldersOfARelease(t *testing.T) {
 		var report struct {
 			Deleted []string `json:"deleted_in_consul"`
 		}
-		text := r.target.fetch("/folders")
+		text := r.Target.Fetch("/folders")
 		if err := json.Unmarshal(text, &report); err != nil || !slices.Equal(report.Deleted, []string{"finished/a"}) {
 			t.Errorf("the report is %s (%v), want only the deletion of finished/a", text, err)
 		}

@@ -17,6 +17,7 @@ import (
 	"github.com/rivo/uniseg"
 	"golang.org/x/sys/unix"
 
+	"ringkv/deploy/ringkv/internal/clitest"
 	"ringkv/deploy/ringkv/internal/output"
 	"ringkv/hashring/base/machine"
 	"ringkv/integration/inprocess"
@@ -29,7 +30,7 @@ type testScreen struct {
 	pages            chan string // what was written to device, up to each NUL
 }
 
-// newTestScreen must be called outside of withCluster.
+// newTestScreen must be called outside of WithCluster.
 func newTestScreen(t *testing.T) *testScreen {
 	s := &testScreen{t: t, pages: make(chan string, 1)}
 	fd, err := unix.Open("/dev/ptmx", unix.O_RDWR|unix.O_NOCTTY|unix.O_CLOEXEC|unix.O_NONBLOCK, 0)
@@ -71,16 +72,15 @@ func (s *testScreen) resize(width int) {
 
 // press types keys, and connects standard input and error to the terminal until the test ends.
 func (s *testScreen) press(t *testing.T, keys string) {
-	stdin, stderr := os.Stdin, os.Stderr
-	t.Cleanup(func() { os.Stdin, os.Stderr = stdin, stderr })
-	os.Stdin, os.Stderr = s.device, s.device
+	clitest.SetStdin(t, s.device)
+	clitest.SetStderr(t, s.device)
 	_, err := s.keyboard.WriteString(keys)
 	s.check(err)
 }
 
 // run returns what a command prints on the terminal.
 func (s *testScreen) run(ctx context.Context, line string) (string, error) {
-	run, err := start(strings.Fields(line), s.device)
+	run, err := clitest.Start(s.t, strings.Fields(line), s.device)
 	if err == nil {
 		err = run(ctx)
 	}
@@ -95,18 +95,19 @@ func (s *testScreen) page() string {
 }
 
 // show is run for a command that must succeed. It interrupts top after some seconds.
-func (s *testScreen) show(c testCluster, line string) string {
-	c.t.Helper()
-	ctx, cancel := context.WithTimeout(machine.With(c.t.Context(), c.Machine()), 7*time.Second)
+func (s *testScreen) show(c clitest.Cluster, line string) string {
+	c.T.Helper()
+	ctx, cancel := context.WithTimeout(machine.With(c.T.Context(), c.Machine()), 7*time.Second)
 	defer cancel()
 	text, err := s.run(ctx, line)
 	if err != nil {
-		c.t.Fatalf("ringkv %s: %v\n%s", line, err, text)
+		c.T.Fatalf("ringkv %s: %v\n%s", line, err, text)
 	}
 	return text
 }
 
 func TestAllTablesFitANarrowTerminal(t *testing.T) {
+	clitest.Serial(t)
 	tables := map[string][]string{
 		"ls": {"-l -r $F"}, "du": {"$F"}, "edit": {"$K"}, "cp": {"-r -dry-run $F to/$F"}, "mv": {"-r -dry-run $F to/"},
 		"rm": {"-r -dry-run $F"}, "apply": {"-yes $D $F"}, "log": {"$F", "-p $F"}, "diff": {"-since $T $F"},
@@ -119,35 +120,35 @@ func TestAllTablesFitANarrowTerminal(t *testing.T) {
 	wholeKey := regexp.MustCompile(`^(    [A-Z]+: |    to )?\S+/\S*$`) // the terminal wraps it, so it can be copied
 	s := newTestScreen(t)
 	fromConsul := []string{"-from-consul", strings.Repeat("legacy/", 10)}
-	withCluster(t, inprocess.Options{Nodes: 1, Replicas: 1, GatewayArgs: fromConsul}, func(t *testing.T, c testCluster) {
+	clitest.WithCluster(t, inprocess.Options{Nodes: 1, Replicas: 1, GatewayArgs: fromConsul}, func(t *testing.T, c clitest.Cluster) {
 		const folder = "config/payments-service/本番環境のデータベース設定🙂/production/eu-central-1/primary/"
 		const value = "a: \x1b[2J\tb\u202e\n"
-		c.expect(0, "", "put", folder+"sub/pool-size", value+strings.Repeat("東京", 50))
-		c.expect(0, "", "put", "other/key", "v")
+		c.Expect(0, "", "put", folder+"sub/pool-size", value+strings.Repeat("東京", 50))
+		c.Expect(0, "", "put", "other/key", "v")
 		c.WatchFolder(t, "g1", "config/")
 		t.Setenv("EDITOR", "echo more >>")
 		for width, noColour := range map[int]string{80: "", 57: "1", 30: ""} {
 			time.Sleep(time.Second)
 			s.resize(width)
 			t.Setenv("NO_COLOR", noColour)
-			words := strings.NewReplacer("$F", folder, "$K", folder+"sub/pool-size", "$T", timeArgument(),
-				"$D", dirWithFile(t, "new", value), "$G", c.addr)
+			words := strings.NewReplacer("$F", folder, "$K", folder+"sub/pool-size", "$T", clitest.TimeArgument(),
+				"$D", clitest.DirWithFile(t, "new", value), "$G", c.Addr)
 			time.Sleep(time.Second)
 			for _, cmd := range commands {
-				if tables[cmd.name] == nil && !slices.Contains(without, cmd.name) {
-					t.Errorf("say here whether %s prints a table", cmd.name)
+				if tables[cmd.Name] == nil && !slices.Contains(without, cmd.Name) {
+					t.Errorf("say here whether %s prints a table", cmd.Name)
 				}
-				for _, args := range tables[cmd.name] {
-					text := s.show(c, cmd.name+" "+words.Replace(args))
+				for _, args := range tables[cmd.Name] {
+					text := s.show(c, cmd.Name+" "+words.Replace(args))
 					if text == "" || colour.MatchString(text) != (noColour == "") {
-						t.Errorf("%s with NO_COLOR=%s prints %q", cmd.name, noColour, text)
+						t.Errorf("%s with NO_COLOR=%s prints %q", cmd.Name, noColour, text)
 					}
 					for line := range strings.SplitSeq(colour.ReplaceAllString(text, ""), "\n") {
 						mayWrap := sentence.MatchString(line) || wholeKey.MatchString(line)
 						isTooWide := uniseg.StringWidth(line) > width && !mayWrap
 						hasCutKey := strings.Contains(line, "config/p") && !strings.Contains(line, folder)
-						if isTooWide || hasCutKey && cmd.name != "top" || strings.ContainsFunc(line, output.IsInvisible) {
-							t.Errorf("%s prints on %d columns: %q", cmd.name, width, line)
+						if isTooWide || hasCutKey && cmd.Name != "top" || strings.ContainsFunc(line, output.IsInvisible) {
+							t.Errorf("%s prints on %d columns: %q", cmd.Name, width, line)
 						}
 					}
 				}
@@ -157,14 +158,15 @@ func TestAllTablesFitANarrowTerminal(t *testing.T) {
 }
 
 func TestPlansAndHistoryShowEachChange(t *testing.T) {
+	clitest.Serial(t)
 	s := newTestScreen(t)
 	s.resize(400)
-	withCluster(t, smallCluster, func(t *testing.T, c testCluster) {
+	clitest.WithCluster(t, clitest.SmallCluster, func(t *testing.T, c clitest.Cluster) {
 		for i, separator := range []string{"\n", ","} { // YAML, and JSON on one line
 			filler := strings.Repeat("unchanged"+separator, 100)
 			was := filler + "port=80" + separator + filler + "mode=off" + separator + filler
 			is := strings.NewReplacer("=80", "=90", "=off", "=on").Replace(was)
-			dir := dirWithFile(t, "k", is)
+			dir := clitest.DirWithFile(t, "k", is)
 			t.Setenv("EDITOR", "cp "+dir+"/k")
 			for j, tt := range []struct{ line, then, now string }{
 				{"apply -yes $D $F", "", was}, {"cp -replace new $Fk", "", was}, {"mv -replace new $Fk", "", was},
@@ -172,12 +174,12 @@ func TestPlansAndHistoryShowEachChange(t *testing.T) {
 				{"log -p -since $T $F", was, is},
 			} {
 				folder := fmt.Sprintf("f%d%d/", i, j)
-				c.expect(0, "", "put", "new", is)
-				c.expect(0, "", "put", folder+"k", tt.then)
-				c.outwaitSkew()
-				line := strings.NewReplacer("$D", dir, "$F", folder, "$T", timeArgument()).Replace(tt.line)
-				c.outwaitSkew()
-				c.expect(0, "", "put", folder+"k", tt.now)
+				c.Expect(0, "", "put", "new", is)
+				c.Expect(0, "", "put", folder+"k", tt.then)
+				c.OutwaitSkew()
+				line := strings.NewReplacer("$D", dir, "$F", folder, "$T", clitest.TimeArgument()).Replace(tt.line)
+				c.OutwaitSkew()
+				c.Expect(0, "", "put", folder+"k", tt.now)
 				text := s.show(c, line)
 				for _, want := range []string{`-.*port=80`, `\+.*port=90`, `-.*mode=off`, `\+.*mode=on`} {
 					if !regexp.MustCompile("\n    "+want).MatchString(text) || len(text) > 700 {
@@ -186,7 +188,7 @@ func TestPlansAndHistoryShowEachChange(t *testing.T) {
 				}
 			}
 		}
-		c.put("/v1/kv/binary?flags=42", "", make([]byte, 100))
+		c.Put("/v1/kv/binary?flags=42", "", make([]byte, 100))
 		text := s.show(c, "cp -replace -dry-run binary new")
 		if !strings.Contains(text, "flags 0 becomes flags 42") || !strings.Contains(text, "Not shown") {
 			t.Errorf("the plan hides a change:\n%s", text)
@@ -194,25 +196,26 @@ func TestPlansAndHistoryShowEachChange(t *testing.T) {
 		if text := s.show(c, "cp -q -replace f04/k new"); strings.Contains(text, "port=") {
 			t.Errorf("a quiet plan has a diff:\n%s", text)
 		}
-		out := c.expect(0, "to see how the values change, add -p", "cp", "-replace", "-dry-run", "binary", "new")
+		out := c.Expect(0, "to see how the values change, add -p", "cp", "-replace", "-dry-run", "binary", "new")
 		if strings.Count(out, "\n") != 1 {
 			t.Errorf("a pipe gets more than the row:\n%s", out)
 		}
-		if out := c.expect(0, "\n    +mode=on\n", "log", "-p", "f06/k"); strings.Count(out, "+unchanged") != 300 {
+		if out := c.Expect(0, "\n    +mode=on\n", "log", "-p", "f06/k"); strings.Count(out, "+unchanged") != 300 {
 			t.Errorf("a pipe gets an abridged log:\n%s", out)
 		}
 	})
 }
 
 func TestEditAsksBeforeStoringAnEmptyFile(t *testing.T) {
+	clitest.Serial(t)
 	s := newTestScreen(t)
 	t.Setenv("EDITOR", ": >")
-	withCluster(t, smallCluster, func(t *testing.T, c testCluster) {
+	clitest.WithCluster(t, clitest.SmallCluster, func(t *testing.T, c clitest.Cluster) {
 		for answer, want := range map[string]string{"\n": "v", "y\n": ""} {
-			c.put("/kv/k", "", []byte("v"))
+			c.Put("/kv/k", "", []byte("v"))
 			s.press(t, answer)
 			text, err := s.run(machine.With(t.Context(), c.Machine()), "edit k")
-			if got := c.expect(0, "", "get", "k"); got != want || (err == nil) != (want == "") {
+			if got := c.Expect(0, "", "get", "k"); got != want || (err == nil) != (want == "") {
 				t.Errorf("after the answer %q, the value is %q (%v):\n%s", answer, got, err, text)
 			}
 		}
@@ -220,21 +223,22 @@ func TestEditAsksBeforeStoringAnEmptyFile(t *testing.T) {
 }
 
 func TestATerminalIsAskedAboutABrokenValue(t *testing.T) {
+	clitest.Serial(t)
 	s := newTestScreen(t)
-	dir := dirWithFile(t, "data", brokenYAML)
+	dir := clitest.DirWithFile(t, "data", clitest.BrokenYAML)
 	t.Setenv("EDITOR", "cp "+dir+"/data")
-	withCluster(t, smallCluster, func(t *testing.T, c testCluster) {
-		c.put("/kv/draft", "", []byte(brokenYAML))
+	clitest.WithCluster(t, clitest.SmallCluster, func(t *testing.T, c clitest.Cluster) {
+		c.Put("/kv/draft", "", []byte(clitest.BrokenYAML))
 		for line, overrule := range map[string]string{
 			"put app/data @" + dir + "/data": "y\n", "apply " + dir + " app/": "y\n", "edit app/data": "s\n",
-			"cp -replace draft app/data": "y\n", "import -replace " + exportFile(t, "app/data", brokenYAML): "y\n",
+			"cp -replace draft app/data": "y\n", "import -replace " + clitest.ExportFile(t, "app/data", clitest.BrokenYAML): "y\n",
 		} {
-			for answer, want := range map[string]string{"\n": validYAML, overrule: brokenYAML} {
-				c.put("/kv/app/data", "", []byte(validYAML))
+			for answer, want := range map[string]string{"\n": clitest.ValidYAML, overrule: clitest.BrokenYAML} {
+				c.Put("/kv/app/data", "", []byte(clitest.ValidYAML))
 				s.press(t, answer)
 				text, err := s.run(machine.With(t.Context(), c.Machine()), line)
 				isNamedFirst := regexp.MustCompile(`(?s)"app/data".* line 4.*\[y/N\]`).MatchString(text)
-				if got := c.expect(0, "", "get", "app/data"); got != want || (err == nil) != (answer == overrule) || !isNamedFirst {
+				if got := c.Expect(0, "", "get", "app/data"); got != want || (err == nil) != (answer == overrule) || !isNamedFirst {
 					t.Errorf("%s: after the answer %q, the value is %q (%v):\n%s", line, answer, got, err, text)
 				}
 			}
@@ -245,7 +249,7 @@ func TestATerminalIsAskedAboutABrokenValue(t *testing.T) {
 func TestQEndsTop(t *testing.T) {
 	gateway := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
-		_, _ = io.WriteString(w, busyReport)
+		_, _ = io.WriteString(w, clitest.BusyReport)
 	}))
 	defer gateway.Close()
 	s := newTestScreen(t)

@@ -4,75 +4,24 @@ package main
 
 import (
 	"bytes"
-	"encoding/json"
 	"fmt"
-	"net/http"
 	"os"
 	"path/filepath"
 	"reflect"
 	"strings"
 	"testing"
 
-	"ringkv/gateway/program/settings"
+	"ringkv/deploy/ringkv/internal/clitest"
 	"ringkv/integration/harness/tier"
 )
 
-// ringkv runs the program, and returns its exit status and what it prints.
-func ringkv(args ...string) (status int, out, errs string) {
-	var o, e strings.Builder
-	status = settings.Main("ringkv", "test", args, &o, &e, start)
-	return status, o.String(), e.String()
-}
-
-// An entry is what clients see of a key, besides its version.
-type entry struct {
-	Key        string
-	Flags      uint64
-	Value      []byte
-	ExpireTime string
-	Type       string
-}
-
-func (c testCluster) entries() (all []entry) {
-	t := c.t
-	t.Helper()
-	resp, err := c.http.Get("http://" + c.addr + "/v1/kv/?recurse")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode == http.StatusNotFound {
-		return nil
-	}
-	if err := json.NewDecoder(resp.Body).Decode(&all); err != nil {
-		t.Fatal(err)
-	}
-	for i, e := range all {
-		if len(e.Key) < 100 { // the others have none
-			resp, err := c.http.Head("http://" + c.addr + "/kv/" + escape(e.Key) + "?raw")
-			if err != nil {
-				t.Fatal(err)
-			}
-			resp.Body.Close()
-			all[i].Type = resp.Header.Get("Content-Type")
-		}
-	}
-	return all
-}
-
-// escape writes each byte of a key as %41.
-func escape(key string) string {
-	return strings.ReplaceAll(fmt.Sprintf("% x", " "+key), " ", "%")[2:]
-}
-
 // What was stored comes back after an export, the loss of all keys, and an import.
 func TestEverythingSurvives(t *testing.T) {
-	tier.CI(t)
 	tier.SkipUnderRace(t)
-	withCluster(t, inMemory, func(t *testing.T, c testCluster) {
+	clitest.WithCluster(t, clitest.InMemory, func(t *testing.T, c clitest.Cluster) {
 		for _, key := range []string{"a b ", " ", "a//b", "a/b", "a/b/", ".env", "//x", "/", "/a", "é%2F",
 			`"\`, "a+b", "{", "\U0001f600", strings.Repeat("k", 1024)} {
-			c.put("/kv/"+escape(key), "", []byte(key))
+			c.Put("/kv/"+clitest.EscapeKey(key), "", []byte(key))
 		}
 		mebibytes := 8 << 20
 		for key, value := range map[string][]byte{
@@ -81,14 +30,14 @@ func TestEverythingSurvives(t *testing.T) {
 			"bom":    []byte("\ufeff"),
 			"latin1": []byte("caf\xe9"), "json": []byte(`{"key":"a","value":"}"}`),
 		} {
-			c.put("/kv/"+key, "text/plain; charset=utf-8", value)
+			c.Put("/kv/"+key, "text/plain; charset=utf-8", value)
 		}
-		c.put("/v1/kv/flags?flags=18446744073709551615", "", []byte("v"))
-		c.put("/v1/kv/folder/", "", nil)
-		c.put("/kv/soon?ttl=5h", "", []byte("v"))
-		want := c.entries()
+		c.Put("/v1/kv/flags?flags=18446744073709551615", "", []byte("v"))
+		c.Put("/v1/kv/folder/", "", nil)
+		c.Put("/kv/soon?ttl=5h", "", []byte("v"))
+		want := c.Entries()
 
-		status, lines, errs := c.ringkv("export")
+		status, lines, errs := c.Ringkv("export")
 		if n := strings.Count(lines, "\n"); status != 0 || n != len(want) || errs != "" {
 			t.Fatalf("export: status %d, %d keys of %d, %s", status, n, len(want), errs)
 		}
@@ -96,28 +45,28 @@ func TestEverythingSurvives(t *testing.T) {
 		if err := os.WriteFile(file, []byte(lines), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		c.send("DELETE", "/v1/kv/?recurse", "", nil)
-		if left := c.entries(); len(left) > 0 {
+		c.Send("DELETE", "/v1/kv/?recurse", "", nil)
+		if left := c.Entries(); len(left) > 0 {
 			t.Fatalf("%d keys are left", len(left))
 		}
 		stored := fmt.Sprintf("%d keys stored, 0 left alone since they were there, 0 expired\n", len(want))
-		if status, out, errs := c.ringkv("import", file); status != 0 || out != stored {
+		if status, out, errs := c.Ringkv("import", file); status != 0 || out != stored {
 			t.Fatalf("import: status %d, %s%s, want %s", status, out, errs, stored)
 		}
-		got := c.entries()
+		got := c.Entries()
 		for i, e := range want {
 			if i >= len(got) || !reflect.DeepEqual(got[i], e) {
 				t.Fatalf("entry %d is not the same after an import: want %.200v", i, e)
 			}
 		}
-		if _, out, _ := c.ringkv("import", file); !strings.HasPrefix(out, "0 keys stored, ") {
+		if _, out, _ := c.Ringkv("import", file); !strings.HasPrefix(out, "0 keys stored, ") {
 			t.Errorf("a second import: %s, want no key stored", out)
 		}
-		if _, some, _ := c.ringkv("export", "a/"); strings.Count(some, "\n") != 3 {
+		if _, some, _ := c.Ringkv("export", "a/"); strings.Count(some, "\n") != 3 {
 			t.Errorf("export a/ prints %q, want three keys", some)
 		}
 		var folders []string
-		_, sizes, _ := c.ringkv("du", "a/")
+		_, sizes, _ := c.Ringkv("du", "a/")
 		for line := range strings.Lines(sizes) {
 			folders = append(folders, strings.Join(strings.Fields(line), " "))
 		}

@@ -4,6 +4,8 @@ import (
 	"io"
 	"strings"
 	"testing"
+
+	"ringkv/deploy/ringkv/internal/clitest"
 )
 
 func TestATypoGetsASuggestion(t *testing.T) {
@@ -25,7 +27,7 @@ func TestATypoGetsASuggestion(t *testing.T) {
 		"put k -if-absnet v":  "write -- before it. Otherwise, did you mean -if-absent?",
 		"put k -s3cr3t-value": "write -- before it. Otherwise, see ringkv put -h",
 	} {
-		_, err := start(strings.Fields(line), io.Discard)
+		_, err := clitest.Start(t, strings.Fields(line), io.Discard)
 		if err == nil || !strings.HasSuffix(err.Error(), want) || strings.Contains(err.Error(), "s3cr3t") {
 			t.Errorf("ringkv %s: %v, want %q", line, err, want)
 		}

@@ -17,8 +17,8 @@ var erasureBugs = []testedBug{
 	{bug{"second leak skips the files that were clean", "node/store/jsonstore/erasekey.go",
 		"erasureID{r.Key, r.UpTo, r.KnownSince}", "erasureID{key: r.Key}"},
 		"./node/store/jsonstore -run TestEraseKeySearchesAgainForAnotherRequest"},
-	{bug{"erasure of a folder's name succeeds", "deploy/ringkv/erasename.go", "(ctx)\n\tif isFolder {", "(ctx)\n\tif isFolder && false {"},
-		"./deploy/ringkv -run TestEraseFailsForAWrongName"},
+	{bug{"erasure of a folder's name succeeds", "deploy/ringkv/historycmd/erasename.go", "(ctx, c)\n\tif isFolder {", "(ctx, c)\n\tif isFolder && false {"},
+		"./deploy/ringkv/historycmd -run TestEraseFailsForAWrongName"},
 	{bug{"old copy deleted during an adoption", "gateway/migration/oldcopy.go", "if at.Moving {", "if false {"},
 		"./gateway/migration -run TestNoOldCopyIsDeletedDuringAnAdoption"},
 }

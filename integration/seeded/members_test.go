@@ -29,11 +29,11 @@ var memberBugs = []testedBug{
 	{bug{"unreachable node adds itself", "node/controller/reach.go", "if s.rosters == nil {", "if true {"},
 		"./node/controller -run TestANodeJoinsOnly"},
 	{bug{"lone empty node founds a cluster", "node/controller/propose.go", "case len(nodes) < expected:", "case false:"},
-		"./deploy/ringkv -run TestALoneEmptyNode"},
+		"./deploy/ringkv/clustercmd -run TestALoneEmptyNode"},
 	{bug{"one node without -bootstrap-expect undoes it", "node/controller/propose.go",
 		"max(expected, c.BootstrapExpect)", "c.BootstrapExpect"}, "./node/controller -run TestFoundingTakes"},
 	{bug{"the only node can't be replaced", "node/controller/remove.go", "allLost := len(nodes) == 0", "allLost := false"},
-		"./deploy/ringkv -run TestTheOnlyNodeIsReplaced"},
+		"./deploy/ringkv/clustercmd -run TestTheOnlyNodeIsReplaced"},
 }
 
 func TestEachBugOfMembersIsNoticed(t *testing.T) {

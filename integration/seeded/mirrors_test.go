@@ -8,7 +8,7 @@ const (
 	mirrorTarget     = "deploy/ringkv/internal/mirror/target.go"
 	mirrorComparison = "deploy/ringkv/internal/mirror/comparison.go"
 	tailCatchUp      = "gateway/core/cdc/catchup.go"
-	mirrorTests      = "./deploy/ringkv -run "
+	mirrorTests      = "./deploy/ringkv/mirrorcmd -run "
 )
 
 // mirrorBugs lose keys of a copy, or leave it with a state that the source never had.

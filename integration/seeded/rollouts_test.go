@@ -3,7 +3,7 @@ package seeded
 import "testing"
 
 const (
-	rolloutFaults = "./deploy/ringkv -run TestFaultsAtEachMomentOfARollout"
+	rolloutFaults = "./deploy/ringkv/changecmd -run TestFaultsAtEachMomentOfARollout"
 	randomPlans   = "./integration/inprocess -run TestAReachedMachine"
 )
 
@@ -19,17 +19,17 @@ var rolloutBugs = []testedBug{
 
 	// A wave passes without evidence.
 	{bug{"watch of a crashing client counts", "gateway/handlers/canary/view.go", "ctx.Err() != nil || v.Outdated", "v.Outdated"},
-		"./deploy/ringkv -run TestRolloutOfAValueThatCrashes"},
-	{bug{"key passes that only others watch", "deploy/ringkv/rolloutwatchers.go", "!w.InRollout &&", "w.InRollout &&"},
-		"./deploy/ringkv -run TestRolloutOfAKeyThatOnlyOthers"},
+		"./deploy/ringkv/changecmd -run TestRolloutOfAValueThatCrashes"},
+	{bug{"key passes that only others watch", "deploy/ringkv/changecmd/rolloutwatchers.go", "!w.InRollout &&", "w.InRollout &&"},
+		"./deploy/ringkv/changecmd -run TestRolloutOfAKeyThatOnlyOthers"},
 	{bug{"new warning passes", "deploy/ringkv/internal/waves/checks.go", "len(added) > 0", "len(added) > 1"},
 		"./deploy/ringkv/internal/waves"},
 	{bug{"wave passes before its check has run", "deploy/ringkv/internal/waves/machine.go", "s.Checks.Hold(r.Hold)", "r.Hold"},
-		"./deploy/ringkv -run TestRolloutWaitsForASlowCheck"},
+		"./deploy/ringkv/changecmd -run TestRolloutWaitsForASlowCheck"},
 	{bug{"retry forgets the first attempt", "gateway/handlers/canary/routes.go", "to.Reached > e.Reached || ", ""},
-		"./deploy/ringkv -run TestRetriesOfARollout"},
+		"./deploy/ringkv/changecmd -run TestRetriesOfARollout"},
 	{bug{"revert during a rollout is up to date", "deploy/ringkv/internal/plan/plan.go", "err = p.checkRivals()", "_ = p.checkRivals()"},
-		"./deploy/ringkv -run TestARevertDuringARollout"},
+		"./deploy/ringkv/changecmd -run TestARevertDuringARollout"},
 }
 
 func TestEachBugOfRolloutsIsNoticed(t *testing.T) {

@@ -6,7 +6,7 @@ import "testing"
 const statusSeeds = "./integration/simulation -run ^TestSimulation$ -tags=smallring,nomsgpack -seeds 24 -status="
 
 // healthCase runs the case of a gateway's health whose name follows.
-const healthCase = "./deploy/ringkv -run ^TestHealthSaysWhatClientsGet$/"
+const healthCase = "./deploy/ringkv/clustercmd -run ^TestHealthSaysWhatClientsGet$/"
 
 // statusBugs turn a full disk into an outage, or let the status say what isn't so.
 var statusBugs = []testedBug{
@@ -44,7 +44,7 @@ var statusBugs = []testedBug{
 		"need := 2 * len(own.Value)", "need := 0"},
 		"./gateway/core/coordinator -run ^TestAnAtomicDeleteOnFullDisksLeavesItsKeysUsable$"},
 	{bug{"rm -r deletes a value that its plan hasn't seen", "gateway/handlers/apply/recurse.go", "NameAfter: seen.UpTo, ", ""},
-		"./deploy/ringkv -run ^TestRmKeepsWhatItsPlanHasNotSeen$"},
+		"./deploy/ringkv/changecmd -run ^TestRmKeepsWhatItsPlanHasNotSeen$"},
 
 	// The status counts a replica that doesn't serve, or a copy that isn't there.
 	{bug{"node that lacks writes counts as a copy", "gateway/core/internal/listmerge/copies.go",

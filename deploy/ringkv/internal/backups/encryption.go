@@ -1,7 +1,5 @@
 package backups
 
-//lint:file-ignore SA1019 age deprecates X25519 keys, but most users have such keys, and their backups must go on.
-
 import (
 	"bufio"
 	"encoding/base64"
@@ -11,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"unicode"
 
@@ -85,6 +84,15 @@ func isMistyped(text string) bool { return strings.HasPrefix(text, "age1") && le
 func isPostQuantum(r age.Recipient) bool {
 	_, is := r.(*age.HybridRecipient)
 	return is
+}
+
+// RejectPrivateKeys returns an error if an argument of a command has a private key, since most errors repeat their argument.
+func RejectPrivateKeys(args []string) error {
+	if slices.ContainsFunc(args, HasPrivateKey) {
+		return errors.New("an argument has a private key. -identity takes the name of its file, and " +
+			"-encrypt-to the public key, as age-keygen -y prints it")
+	}
+	return nil
 }
 
 // HasPrivateKey reports whether a private key stands anywhere in a text, such as the content of its file. That may be

@@ -1,15 +1,17 @@
 package backups
 
 import (
+	"io"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"ringkv/deploy/ringkv/internal/blobstore"
+	"ringkv/deploy/ringkv/internal/output"
 )
 
 func TestAMissingPlaceSaysWhatToName(t *testing.T) {
-	missing, err := blobstore.Open(filepath.Join(t.TempDir(), "missing"), false)
+	missing, err := blobstore.Open(&output.Console{Err: io.Discard}, filepath.Join(t.TempDir(), "missing"), false)
 	if err != nil {
 		t.Fatal(err)
 	}

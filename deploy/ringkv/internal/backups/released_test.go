@@ -2,11 +2,13 @@ package backups
 
 import (
 	"encoding/json"
+	"io"
 	"reflect"
 	"testing"
 	"time"
 
 	"ringkv/deploy/ringkv/internal/blobstore"
+	"ringkv/deploy/ringkv/internal/output"
 )
 
 // Package deploy/ringkv restores the keys of these backups of releases 0.5 and 0.6. Retention and the guards of a
@@ -38,7 +40,7 @@ func (r releasedBackups) check(t *testing.T) {
 	}
 	for folder, made := range map[string]time.Time{"plain": r.first, "encrypted": r.first.Add(r.encryptedAfter)} {
 		t.Run(folder, func(t *testing.T) {
-			in, err := blobstore.Open(testdata+r.release+"/"+folder, false)
+			in, err := blobstore.Open(&output.Console{Err: io.Discard}, testdata+r.release+"/"+folder, false)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -46,7 +46,7 @@ func TestTheAddressOfABucket(t *testing.T) {
 		if name, value, ok := strings.Cut(tt.variable, "="); ok {
 			t.Setenv(name, value)
 		}
-		p, err := openBucket("backups", false, dial)
+		p, err := openBucket(silent, "backups", false, dial)
 		if err == nil {
 			err = p.Remove(t.Context(), "a")
 		}

@@ -61,7 +61,7 @@ func setAWS(t *testing.T, endpoint string) {
 func openFake(t *testing.T, path string, useRole bool) Place {
 	t.Helper()
 	_, fake, _ := strings.Cut(os.Getenv("AWS_ENDPOINT_URL"), "://")
-	p, err := openBucket(path, useRole, func(ctx context.Context, network, to string) (net.Conn, error) {
+	p, err := openBucket(silent, path, useRole, func(ctx context.Context, network, to string) (net.Conn, error) {
 		if to != fake {
 			return nil, errors.New("not the fake service: " + to)
 		}
@@ -346,7 +346,7 @@ func TestTheRoleIsUsedOnlyOnRequest(t *testing.T) {
 		}
 	}
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "")
-	if _, err := Open("s3://backups", false); !strings.Contains(fmt.Sprint(err), "-s3-role") {
+	if _, err := Open(silent, "s3://backups", false); !strings.Contains(fmt.Sprint(err), "-s3-role") {
 		t.Errorf("Open without credentials: %v", err)
 	}
 }
@@ -364,13 +364,13 @@ func TestASilentS3TimesOut(t *testing.T) {
 func TestOpenRefuses(t *testing.T) {
 	url := fakeS3(t, nil)
 	for _, location := range []string{"", "s3://", "s3:/backups", "s3:///a", "gs://backups"} {
-		if p, err := Open(location, false); err == nil {
+		if p, err := Open(silent, location, false); err == nil {
 			t.Errorf("Open(%q) = %v, want an error", location, p)
 		}
 	}
 	for _, endpoint := range []string{strings.TrimPrefix(url, "http://"), url + "/backups"} {
 		t.Setenv("AWS_ENDPOINT_URL", endpoint)
-		if _, err := Open("s3://backups", false); !strings.Contains(fmt.Sprint(err), "AWS_ENDPOINT_URL") {
+		if _, err := Open(silent, "s3://backups", false); !strings.Contains(fmt.Sprint(err), "AWS_ENDPOINT_URL") {
 			t.Errorf("Open with the endpoint %s: %v", endpoint, err)
 		}
 	}

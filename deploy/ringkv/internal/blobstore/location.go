@@ -25,16 +25,16 @@ const temporaryVariable = "RINGKV_TEMPORARY_DIRS"
 
 // Open returns the place at a folder's path or at s3://BUCKET/FOLDER, without changing anything or sending a
 // request. S3's credentials come from the environment, or from the machine's role if useRole is set.
-func Open(location string, useRole bool) (Place, error) {
+func Open(console *output.Console, location string, useRole bool) (Place, error) {
 	if path, ok := strings.CutPrefix(location, "s3://"); ok {
 		if matches(unresolved + "|//.")(path) { // earlier backups may be there, so it isn't refused
-			output.Hint("PLACE has two slashes in a row, or a variable that no shell has resolved, and is taken as it is")
+			console.Hint("PLACE has two slashes in a row, or a variable that no shell has resolved, and is taken as it is")
 		}
-		return openBucket(path, useRole, func(ctx context.Context, network, addr string) (net.Conn, error) {
+		return openBucket(console, path, useRole, func(ctx context.Context, network, addr string) (net.Conn, error) {
 			return machine.Of(ctx).Dial(ctx, &net.Dialer{Timeout: 30 * time.Second}, network, addr)
 		})
 	}
-	if err := checkFolder(location); err != nil {
+	if err := checkFolder(console, location); err != nil {
 		return nil, err
 	} else if useRole {
 		return nil, fmt.Errorf("-s3-role is for s3://BUCKET/FOLDER, and %q is a folder", location)
@@ -108,7 +108,7 @@ func isDir(path string) bool {
 
 // checkFolder returns an error unless a path means a local folder. One that has another meaning too passes
 // with ./ before it, or with a warning if the folder exists.
-func checkFolder(location string) error {
+func checkFolder(console *output.Console, location string) error {
 	switch {
 	case location == "":
 		return errors.New("PLACE is empty: is a variable of the shell not set?")
@@ -130,7 +130,7 @@ func checkFolder(location string) error {
 			return fmt.Errorf("PLACE %s. %s. If you mean a local folder of that name, %s", other.means,
 				other.advice, meant)
 		} else if !filepath.IsAbs(location) {
-			output.Hint("PLACE %s, but is taken for the local folder %s, which exists. If you mean that, %s",
+			console.Hint("PLACE %s, but is taken for the local folder %s, which exists. If you mean that, %s",
 				other.means, output.Printable(realPath(location)), meant)
 		}
 		break

@@ -3,11 +3,14 @@ package blobstore
 import (
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
+
+	"ringkv/deploy/ringkv/internal/output"
 )
 
 func TestWhatMeansSomethingElseIsNoNewFolder(t *testing.T) {
@@ -19,17 +22,17 @@ func TestWhatMeansSomethingElseIsNoNewFolder(t *testing.T) {
 		"s3/backups/prod", "gcs/backups",
 		"backup.jsonl.gz", "dir/consul.snap", "b/${ENV}", "b/$(date +%F)", "b/`hostname`/x",
 		"bk -keep-days 7", "–keep-days=7", "RINGKV_BACKUP=/x", "b/%DATE%", "b/%Y-%m-%d", "b/*", "“b”"} {
-		if _, err := Open(location, false); !strings.Contains(fmt.Sprint(err), "write ./ before it") {
+		if _, err := Open(silent, location, false); !strings.Contains(fmt.Sprint(err), "write ./ before it") {
 			t.Errorf("Open(%q): %v, want a refusal", location, err)
 		}
-		if _, err := Open("./"+location, false); err != nil {
+		if _, err := Open(silent, "./"+location, false); err != nil {
 			t.Errorf("Open(%q): %v", "./"+location, err)
 		}
 	}
 	if IsLocalFile("user:secret@host:x.gz") {
 		t.Error("a remote file counts as a local one, whose name errors repeat")
 	}
-	if _, err := Open("//no-such-server/share", false); !strings.Contains(fmt.Sprint(err), "another machine") {
+	if _, err := Open(silent, "//no-such-server/share", false); !strings.Contains(fmt.Sprint(err), "another machine") {
 		t.Errorf("a share: %v", err)
 	}
 	if err := errors.Join(os.MkdirAll("host:/srv", 0o700), os.MkdirAll("d/e$f", 0o700), os.Mkdir("s3", 0o700)); err != nil {
@@ -38,7 +41,7 @@ func TestWhatMeansSomethingElseIsNoNewFolder(t *testing.T) {
 	for _, location := range []string{"host:/srv", "backups", ".", "../x:y", "a/b:c", "/var/a:b", "/" + t.TempDir(),
 		"2026-12-24T14:05:00+01:00", "before-14:05", "kv.example.com", "s3-copies", "prod@2026", "a b", "x.gz/", "d/e$f/2026",
 		"a%20b%AB%F0", "env=prod/b", "kv - copy", "s3/2026", "gcs"} {
-		if p, err := Open(location, false); err != nil || p != folder(location) {
+		if p, err := Open(silent, location, false); err != nil || p != folder(location) {
 			t.Errorf("Open(%q) = %v, %v", location, p, err)
 		}
 	}
@@ -58,24 +61,21 @@ func TestS3Locations(t *testing.T) {
 		"s3://backups/./prod":               "s3://backups/./prod<nil>",
 		"s3://tenant:backups/prod/":         "s3://tenant:backups/prod<nil>",
 	} {
-		p, err := Open(location, false)
+		p, err := Open(silent, location, false)
 		if got := fmt.Sprintf("%v%v", p, err); !strings.Contains(got, want) || strings.Contains(got, "secret") {
 			t.Errorf("Open(%q) = %s, want %s", location, got, want)
 		}
 	}
 }
 
+var silent = &output.Console{Err: io.Discard}
+
 func TestAnOddFolderInS3GetsAWarning(t *testing.T) {
 	fakeS3(t, nil)
-	defer func(before *os.File) { os.Stderr = before }(os.Stderr)
 	for folder, warns := range map[string]bool{"$ENV": true, "/prod": true, "prod/": false} {
-		said, err := os.Create(filepath.Join(t.TempDir(), "stderr"))
-		if os.Stderr = said; err != nil {
-			t.Fatal(err)
-		}
-		_, err = Open("s3://backups/"+folder, false)
-		if text, _ := os.ReadFile(said.Name()); errors.Join(err, said.Close()) != nil || (len(text) > 0) != warns {
-			t.Errorf("for %s, Open says %q (%v)", folder, text, err)
+		var said strings.Builder
+		if _, err := Open(&output.Console{Err: &said}, "s3://backups/"+folder, false); err != nil || (said.Len() > 0) != warns {
+			t.Errorf("for %s, Open says %q (%v)", folder, &said, err)
 		}
 	}
 }
@@ -89,7 +89,7 @@ func TestThePackagesUnitRefusesWhatVanishes(t *testing.T) {
 	t.Setenv(temporaryVariable, string(set[1]))
 	for location, lost := range map[string]bool{"/tmp": true, "/tmp/b": true, "/var/tmp/backups": true,
 		"/var/backups/../tmp/b": true, "/var/tmp2": false, "/var/backups/ringkv": false} {
-		if _, err := Open(location, false); strings.Contains(fmt.Sprint(err), "would be lost") != lost {
+		if _, err := Open(silent, location, false); strings.Contains(fmt.Sprint(err), "would be lost") != lost {
 			t.Errorf("Open(%q): %v", location, err)
 		}
 	}
@@ -99,8 +99,8 @@ func TestThePackagesUnitRefusesWhatVanishes(t *testing.T) {
 	if err := os.Symlink(temporary, "link"); err != nil {
 		t.Fatal(err)
 	}
-	_, errBare := Open(filepath.Join("link", "new"), false)
-	_, errMeant := Open("./link/new", false)
+	_, errBare := Open(silent, filepath.Join("link", "new"), false)
+	_, errMeant := Open(silent, "./link/new", false)
 	if strings.Count(fmt.Sprint(errors.Join(errBare, errMeant)), "would be lost") != 2 {
 		t.Errorf("through a link: %v, %v", errBare, errMeant)
 	}

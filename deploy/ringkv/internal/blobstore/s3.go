@@ -37,7 +37,7 @@ type bucket struct {
 type dialFunc func(ctx context.Context, network, address string) (net.Conn, error)
 
 // openBucket opens BUCKET/FOLDER. All connections come from dial, including those for the role.
-func openBucket(location string, useRole bool, dial dialFunc) (Place, error) {
+func openBucket(console *output.Console, location string, useRole bool, dial dialFunc) (Place, error) {
 	name, prefix, err := splitBucket(location)
 	if err != nil {
 		return nil, err
@@ -55,7 +55,7 @@ func openBucket(location string, useRole bool, dial dialFunc) (Place, error) {
 	}
 	if secure && aws.caBundle != "" {
 		if err := trustBundle(transport.TLSClientConfig, aws.caBundle); err != nil {
-			output.Hint("ignoring AWS_CA_BUNDLE: %.200q", err) // the system's certificates may do
+			console.Hint("ignoring AWS_CA_BUNDLE: %.200q", err) // the system's certificates may do
 		}
 	}
 	transport.DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {

@@ -20,35 +20,38 @@ import (
 
 // This file chooses the gateway of a command. The library applies Consul's environment variables to it.
 
-// These are variables so that tests can use ports of their own.
-var (
-	DefaultGateway = "localhost:8001"
-	AgentPorts     = []string{"8500", "8501"} // Consul's default ports for HTTP and HTTPS
-)
+// DefaultGateway is the address of last resort.
+const DefaultGateway = "localhost:8001"
+
+// Defaults are the addresses that Connect assumes. Tests use ports of their own.
+type Defaults struct {
+	Gateway    string
+	AgentPorts []string // the ports of a Consul agent on this machine
+}
 
 // Connect returns a client of the gateway at address, the value of -gateway, with the token from the environment. If
 // address is empty, it uses CONSUL_HTTP_ADDR, so that ringkv works on the same keys as `consul kv`. If that variable is
 // empty or names a Consul agent, it uses the default gateway.
-func Connect(address string) (*Client, error) {
+func (d Defaults) Connect(console *output.Console, address string) (*Client, error) {
 	token, err := settings.ClientToken()
 	if err != nil {
 		return nil, err
 	}
 	if address != "" {
-		return New(address, token)
+		return New(console, address, token)
 	}
 	if address = os.Getenv(api.HTTPAddrEnvName); address != "" {
-		if c, err := fromConsulAddress(address, token); c != nil || err != nil {
+		if c, err := d.fromConsulAddress(console, address, token); c != nil || err != nil {
 			return c, err
 		}
 	}
 	// CONSUL_HTTP_SSL is meant for the agent in this case. Plain HTTP is safe for the token, since
 	// the default gateway is on this machine.
-	return clientOf(settingNames{}, map[string]string{gatewayVariable: DefaultGateway, api.HTTPSSLEnvName: ""}, token)
+	return clientOf(console, settingNames{}, map[string]string{gatewayVariable: d.Gateway, api.HTTPSSLEnvName: ""}, token)
 }
 
 // fromConsulAddress returns a client of what CONSUL_HTTP_ADDR names, or nil if that is an agent.
-func fromConsulAddress(address, token string) (*Client, error) {
+func (d Defaults) fromConsulAddress(console *output.Console, address, token string) (*Client, error) {
 	if strings.HasPrefix(address, "unix://") { // gateways don't listen on sockets
 		return nil, nil
 	}
@@ -65,7 +68,7 @@ func fromConsulAddress(address, token string) (*Client, error) {
 		u.Path = path
 		variables[api.HTTPAddrEnvName] = u.String()
 	}
-	c, err := clientOf(settingNames{}, variables, token)
+	c, err := clientOf(console, settingNames{}, variables, token)
 	found := nobody
 	if err == nil {
 		c.origin = " (from " + api.HTTPAddrEnvName + ")"
@@ -74,27 +77,27 @@ func fromConsulAddress(address, token string) (*Client, error) {
 	switch {
 	case found == agent:
 		return nil, nil
-	case found == nobody && isLocalAgent(u): // the gateway is needed most while Consul is down
-		output.Hint("%s names %s, which seems to be a Consul agent that can't be reached: asking the "+
-			"gateway at %s", api.HTTPAddrEnvName, u.Host, DefaultGateway)
+	case found == nobody && d.isLocalAgent(u): // the gateway is needed most while Consul is down
+		console.Hint("%s names %s, which seems to be a Consul agent that can't be reached: asking the "+
+			"gateway at %s", api.HTTPAddrEnvName, u.Host, d.Gateway)
 		return nil, nil
 	case found == stranger: // it may still pass /v1/kv/ on to Consul
 		c.refusal = c.foreignNotFound(Request{Path: statusPath})
 	case isPast:
-		output.Hint("ignoring /at/%s in %s: this command works on the present keys", output.Printable(at),
+		console.Hint("ignoring /at/%s in %s: this command works on the present keys", output.Printable(at),
 			api.HTTPAddrEnvName)
 	}
 	return c, err // a gateway that is down is no reason to work on another cluster
 }
 
 // New returns a client of the gateway at address, with or without a scheme and a port. It may be a list.
-func New(address, token string) (*Client, error) {
+func New(console *output.Console, address, token string) (*Client, error) {
 	names := settingNames{addressFlag: "-gateway"}
-	return clientOf(names, map[string]string{names.addressFlag: address}, token)
+	return clientOf(console, names, map[string]string{names.addressFlag: address}, token)
 }
 
 // clientOf returns the client that the environment describes, with some of its variables overridden.
-func clientOf(names settingNames, overrides map[string]string, token string) (*Client, error) {
+func clientOf(console *output.Console, names settingNames, overrides map[string]string, token string) (*Client, error) {
 	overrides[api.HTTPTokenEnvName], overrides[api.HTTPTokenFileEnvName] = "", "" // a pipe can be read only once
 	l, err := library.FromRenamedEnv(func(name string) string {
 		if value, ok := overrides[name]; ok {
@@ -105,12 +108,13 @@ func clientOf(names settingNames, overrides map[string]string, token string) (*C
 	if err != nil {
 		return nil, err
 	}
-	return wrap(l, names, token, settings.ClientToken)
+	return wrap(console, l, names, token, settings.ClientToken)
 }
 
 // wrap returns a client with the address and the TLS settings of l.
-func wrap(l *library.Client, names settingNames, token string, readToken func() (string, error)) (*Client, error) {
-	c := &Client{library: l, names: names, token: token, readToken: readToken}
+func wrap(console *output.Console, l *library.Client, names settingNames, token string,
+	readToken func() (string, error)) (*Client, error) {
+	c := &Client{Console: console, library: l, names: names, token: token, readToken: readToken}
 	for address := range strings.SplitSeq(l.Address, ",") {
 		u, err := url.Parse(address)
 		if err != nil {

@@ -27,7 +27,7 @@ func TestTheTokenFollowsNoRedirectToAnotherHost(t *testing.T) {
 		got = ""
 		gateway := c.start(http.RedirectHandler(c.to, http.StatusTemporaryRedirect))
 		defer gateway.Close()
-		client, err := New(gateway.URL, c.token)
+		client, err := New(silent, gateway.URL, c.token)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -45,7 +45,7 @@ func TestTheTokenFollowsNoRedirectToAnotherHost(t *testing.T) {
 
 func TestAnAddressWithThePathOfKeysIsRefused(t *testing.T) {
 	for path, refused := range map[string]bool{"/v1/kv": true, "/v1/kv/": true, "/proxy/v1/kv/app": true, "/v1/kvs": false} {
-		if _, err := New("http://gateway:8001"+path, ""); (err != nil) != refused {
+		if _, err := New(silent, "http://gateway:8001"+path, ""); (err != nil) != refused {
 			t.Errorf("an address with the path %s: %v", path, err)
 		}
 	}

@@ -38,6 +38,8 @@ const (
 
 // A Client sends HTTP requests to the gateways of one cluster.
 type Client struct {
+	Console *output.Console // gets the warnings of gateways, and the notices of retries
+
 	library  *library.Client // chooses the gateway. Requests go through its clones
 	urls     []url.URL       // without /as/MACHINE
 	address  string          // the list that requests go to: see ReadAsMachine
@@ -254,5 +256,5 @@ func (c *Client) retryTransient(ctx context.Context, try func() (progressed bool
 }
 
 func (c *Client) announceRetry(cause error) {
-	c.announce.Do(func() { output.Inform("trying again, up to %d times in a row: %v", maxRetries, cause) })
+	c.announce.Do(func() { c.Console.Inform("trying again, up to %d times in a row: %v", maxRetries, cause) })
 }

@@ -2,15 +2,18 @@ package client
 
 import (
 	"errors"
+	"io"
 	"testing"
 	"testing/synctest"
+
+	"ringkv/deploy/ringkv/internal/output"
 )
 
 // The hint of Retry names this number.
 func TestRetryGivesUpAfterFiveRetriesWithoutProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		failure, tries := &Failure{Transient: true}, 0
-		err := new(Client).Retry(t.Context(), func() (progressed bool, err error) {
+		err := (&Client{Console: silent}).Retry(t.Context(), func() (progressed bool, err error) {
 			tries++
 			return false, failure
 		})
@@ -19,3 +22,5 @@ func TestRetryGivesUpAfterFiveRetriesWithoutProgress(t *testing.T) {
 		}
 	})
 }
+
+var silent = &output.Console{Err: io.Discard}

@@ -49,7 +49,7 @@ func TestTheWordsOfAnErrorDecideNoRetry(t *testing.T) {
 		{"Consul's own", 500, "", "", false, false},
 	} {
 		for _, words := range []string{"other words", "send less (overloaded)", "it is full (folder_stopped)"} {
-			c, err := New("gw", "")
+			c, err := New(silent, "gw", "")
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -71,7 +71,7 @@ func TestErrorsOfASourceNameItsSettings(t *testing.T) {
 		"key:read on CONSUL_HTTP_X":       {status: 403, body: fmt.Sprintf(forbidden, "lacks key:read on CONSUL_HTTP_X", "")},
 		"token with key:read on this key": {status: 403, body: fmt.Sprintf(forbidden, "any words", "key:read on this key")},
 	} {
-		c, err := NewSource("gw")
+		c, err := NewSource(silent, "gw")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -85,7 +85,7 @@ func TestErrorsOfASourceNameItsSettings(t *testing.T) {
 		"https://gw":     "set both RINGKV_FROM_CLIENT_CERT and RINGKV_FROM_CLIENT_KEY",
 	} {
 		t.Setenv("RINGKV_FROM_CLIENT_CERT", "cert.pem")
-		if _, err := NewSource(address); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := NewSource(silent, address); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("NewSource(%q) = %v, want %q in it", address, err, want)
 		}
 	}
@@ -95,7 +95,7 @@ func TestWarningsAreMutedByNameAndNotByWords(t *testing.T) {
 	for name, wantPrinted := range map[string]int{keyname.WarningOfName: 0, "other": 2, "": 2} {
 		w := warnings{noNames: true}
 		for _, words := range []string{"other words", "a leading slash"} {
-			w.print(&http.Response{Header: http.Header{keyname.WarningHeader: {words}, keyname.WarningNameHeader: {name}}})
+			w.print(silent, &http.Response{Header: http.Header{keyname.WarningHeader: {words}, keyname.WarningNameHeader: {name}}})
 		}
 		if len(w.printed) != wantPrinted {
 			t.Errorf("of two warnings named %q, it prints %q", name, w.printed)

@@ -34,7 +34,7 @@ func TestCheckHistoryNamesTheCause(t *testing.T) {
 		t.Run(tt.flag, func(t *testing.T) {
 			o := inprocess.Options{Nodes: 1, Replicas: 1, Gateways: 1, NodeArgs: []string{tt.flag}}
 			inprocess.Test(t, o, func(t *testing.T, cluster *inprocess.Cluster) {
-				c, err := New(cluster.Address(t, "g1"), "")
+				c, err := New(silent, cluster.Address(t, "g1"), "")
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -58,7 +58,7 @@ func TestCheckHistoryPassesWithoutTheRoute(t *testing.T) {
 		http.StatusMethodNotAllowed: false, http.StatusInternalServerError: true} {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }))
 		t.Cleanup(server.Close)
-		c, err := New(server.URL, "")
+		c, err := New(silent, server.URL, "")
 		if err != nil {
 			t.Fatal(err)
 		}

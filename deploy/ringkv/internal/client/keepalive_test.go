@@ -18,7 +18,7 @@ func (lateRejection) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 func TestAnErrorAfterKeepAlivesIsAFailure(t *testing.T) {
-	c, err := New("gw", "")
+	c, err := New(silent, "gw", "")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -109,7 +109,7 @@ func (c *Client) observe(resp *http.Response) {
 	}
 	c.noteLeftOut(resp)
 	c.noteLogStart(resp)
-	c.warnings.print(resp)
+	c.warnings.print(c.Console, resp)
 }
 
 func isRedirect(resp *http.Response) bool {

@@ -59,8 +59,8 @@ func (c *Client) hasAgentHeader(ctx context.Context) bool {
 
 // isLocalAgent reports whether an address is one of Consul's ports on this machine. On another machine, such a port may
 // be that of a load balancer which has been pointed at gateways.
-func isLocalAgent(u *url.URL) bool {
-	if !slices.Contains(AgentPorts, u.Port()) {
+func (d Defaults) isLocalAgent(u *url.URL) bool {
+	if !slices.Contains(d.AgentPorts, u.Port()) {
 		return false
 	}
 	ip := net.ParseIP(u.Hostname())

@@ -32,7 +32,7 @@ func releasedGateway(t *testing.T, status func() string) (_ *Client, checks, wri
 		_, _ = io.WriteString(w, body)
 	}))
 	t.Cleanup(server.Close)
-	c, err := New(server.URL, "")
+	c, err := New(silent, server.URL, "")
 	if err != nil {
 		t.Fatal(err)
 	}

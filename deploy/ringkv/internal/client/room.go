@@ -6,7 +6,6 @@ import (
 	"errors"
 	"net/http"
 
-	"ringkv/deploy/ringkv/internal/output"
 	"ringkv/gateway/formats/capacity"
 )
 
@@ -54,7 +53,7 @@ func (c *Client) awaitRoom(ctx context.Context, write func() error) (err error) 
 		err = write()
 		waits := IsFull(err) && c.fits.Load()
 		if waits && !c.hasWaited.Swap(true) {
-			output.Hint("waiting up to %v for the nodes to free the disk space and memory of deleted keys",
+			c.Console.Hint("waiting up to %v for the nodes to free the disk space and memory of deleted keys",
 				capacity.Patience)
 		}
 		return waits

@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
+	"ringkv/deploy/ringkv/internal/output"
 	library "ringkv/gateway/client"
 )
 
@@ -16,7 +17,7 @@ import (
 
 // NewSource returns a client of the gateway at address, the value of -from. It reads only variables such as
 // RINGKV_FROM_TOKEN, so it never has the token, the password or the client certificate of the other cluster.
-func NewSource(address string) (*Client, error) {
+func NewSource(console *output.Console, address string) (*Client, error) {
 	l, err := library.FromRenamedEnv(func(name string) string {
 		if name == sourceNames.addressFlag {
 			return address
@@ -26,7 +27,7 @@ func NewSource(address string) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	return wrap(l, sourceNames, l.Token, sourceToken)
+	return wrap(console, l, sourceNames, l.Token, sourceToken)
 }
 
 func sourceToken() (string, error) {

@@ -39,14 +39,14 @@ func (c *Client) Watch(ctx context.Context, name string, do func(batch []WatchLi
 		retry := f.Transient || f.Status >= http.StatusBadGateway && f.Status <= http.StatusGatewayTimeout
 		if retry && f.Detail != reported {
 			reported = f.Detail
-			output.Hint("reconnecting: %s", output.Line(reported))
+			c.Console.Hint("reconnecting: %s", output.Line(reported))
 		}
 		return retry
 	}
 	return c.withLibrary(ctx, Request{Path: "/watch/", Key: name}, shouldRetry, func(l *library.Client) error {
 		return l.Stream(ctx, name, func(lines []json.RawMessage) error {
 			if reported != "" {
-				output.Inform("reconnected")
+				c.Console.Inform("reconnected")
 				reported = ""
 			}
 			batch := make([]WatchLine, len(lines))

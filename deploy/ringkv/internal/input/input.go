@@ -34,8 +34,8 @@ type File struct {
 
 // Open opens what the arguments name: standard input for none or "-", else a file. As for
 // `consul kv import`, its name may have an @ before it.
-func Open(ctx context.Context, args []string) (*File, error) {
-	in, file := new(File), os.Stdin
+func Open(ctx context.Context, console *output.Console, args []string) (*File, error) {
+	in, file := new(File), console.In
 	if len(args) > 0 && args[0] != "-" {
 		var err error
 		file, err = os.Open(args[0])
@@ -63,8 +63,7 @@ func Open(ctx context.Context, args []string) (*File, error) {
 			"file a key, ringkv apply", output.Printable(file.Name()))
 	}
 	if output.IsTerminal(file) {
-		fmt.Fprintln(os.Stderr,
-			"ringkv: type the keys, and Ctrl-D after them, or name a file: see ringkv import -h")
+		console.Hint("type the keys, and Ctrl-D after them, or name a file: see ringkv import -h")
 	}
 	if err := in.copyFrom(ctx, file); err != nil {
 		in.Close()

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"ringkv/deploy/ringkv/internal/client"
-	"ringkv/deploy/ringkv/internal/output"
 	"ringkv/gateway/formats/checkpoint"
 )
 
@@ -215,7 +214,7 @@ func countRepairs(changes []*change) (n int) {
 func (r *run) endRepair() {
 	c := &r.comparison
 	if repaired := r.at.Repaired - c.repair.repairedBefore; repaired > 0 {
-		output.Hint("%s differed from the source, and is repaired. Keys: %d", Name(r.Folder), repaired)
+		r.Hint("%s differed from the source, and is repaired. Keys: %d", Name(r.Folder), repaired)
 	} else {
 		c.nextRepair = time.Now().Add(idleRepairPause)
 	}
@@ -236,7 +235,7 @@ func (r *run) explainNoComparison(cluster string, rejection error) {
 	text := fmt.Sprintf("the copy can't be compared with the source, so it may lack a write that arrived late. Check any "+
 		"proxy in front of %s, since the request was rejected there: %v", cluster, rejection)
 	if text != r.comparison.explained {
-		output.Hint("%s", text)
+		r.Hint("%s", text)
 	}
 	r.comparison.isSettled, r.comparison.explained = true, text
 }

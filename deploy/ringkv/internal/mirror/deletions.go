@@ -4,8 +4,6 @@ import (
 	"context"
 	"fmt"
 	"time"
-
-	"ringkv/deploy/ringkv/internal/output"
 )
 
 // This file is the guard of -max-delete. It stops the mirror if, within lossWindow, the copy would both shrink by too
@@ -71,7 +69,7 @@ func (r *run) checkDeletions(ctx context.Context, b *batch, e *effect) error {
 		refused.RefusedMaxDelete = r.MaxDelete
 		refused.DeletionRefused, refused.RecentKeys = true, r.recent.mostKeys(r.at.Keys, 0)
 		if _, err := store(ctx, r.Target, refused, nil, nil); err != nil {
-			output.Hint("can't note in the checkpoint why the mirror stops: %v", err)
+			r.Hint("can't note in the checkpoint why the mirror stops: %v", err)
 		}
 	}
 	return fmt.Errorf("%s, so the mirror stops. %s", loss, DeleteAdvice)

@@ -131,7 +131,7 @@ func (r *run) checkStart(ctx context.Context, b *batch, e *effect) error {
 			return fmt.Errorf("the source has no key to copy in %s: check that name, and -from. If the folder is meant to "+
 				"be empty, run the command once with -once -max-delete 100", Name(r.From))
 		}
-		output.Hint("the source has no key in %s", Name(r.From))
+		r.Hint("the source has no key in %s", Name(r.From))
 	}
 	for loss, err := range e.losses.All() {
 		if err != nil {

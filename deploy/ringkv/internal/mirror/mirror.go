@@ -31,6 +31,7 @@ import (
 
 // Options describe one run of ringkv mirror.
 type Options struct {
+	*output.Console
 	Source, Target *client.Client
 	// From and Folder are the folder's names in the source and in the target. Both are empty for all keys.
 	From, Folder string
@@ -234,12 +235,12 @@ func (r *run) follow(ctx context.Context, isStandby bool) error {
 // explainArguments names the arguments of a new mirror that may not do what they seem to. b has begun to list the source.
 func (r *run) explainArguments(b *batch) {
 	if r.From != r.Folder {
-		output.Inform("this copies the source's %[1]s into %[2]s, and not the source's %[2]s: a second folder is the name of "+
+		r.Inform("this copies the source's %[1]s into %[2]s, and not the source's %[2]s: a second folder is the name of "+
 			"the copy. To copy two folders, run two mirrors", Name(r.From), Name(r.Folder))
 	}
 	for _, prefix := range r.Exclude {
 		if b.endsBatch && !b.usedExcludes[prefix] {
-			output.Inform("-exclude %s leaves out nothing so far, since no key of the source begins with %s. It takes one "+
+			r.Inform("-exclude %s leaves out nothing so far, since no key of the source begins with %s. It takes one "+
 				"prefix, and no list or pattern", output.Printable(prefix), output.Printable(r.From+prefix))
 		}
 	}
@@ -252,12 +253,12 @@ func (r *run) announce() {
 	if r.From != r.Folder {
 		source = Name(r.From) + " of " + source
 	}
-	output.Inform("%s is up to date with %s. Keys: %d", Name(r.Folder), source, r.at.Keys+r.expiringKeys)
+	r.Inform("%s is up to date with %s. Keys: %d", Name(r.Folder), source, r.at.Keys+r.expiringKeys)
 	if !r.at.Chain.Read.IsZero() {
-		output.Inform("the source is itself a copy: ringkv status shows the lag of the whole chain")
+		r.Inform("the source is itself a copy: ringkv status shows the lag of the whole chain")
 	}
 	if names := r.Source.LeftOut(); names != "" {
-		output.Hint("the copy doesn't have the keys that the source keeps in Consul: %s", names)
+		r.Hint("the copy doesn't have the keys that the source keeps in Consul: %s", names)
 	}
 }
 
@@ -271,9 +272,9 @@ func (r *run) report(err error) {
 	case errors.Is(err, errOtherMirror) && !r.Once:
 		// awaitTurn says so, unless the other writer turns out to be ringkv promote.
 	case client.IsFull(err):
-		output.Hint("waiting for capacity in the target: %v", err)
+		r.Hint("waiting for capacity in the target: %v", err)
 	default:
-		output.Hint("trying again: %v", err)
+		r.Hint("trying again: %v", err)
 	}
 }
 
@@ -336,12 +337,4 @@ func hasStatus(err error, status int) bool {
 func isForbidden(err error) bool {
 	f, isFailure := errors.AsType[*client.Failure](err)
 	return isFailure && f.Answer.Error == "forbidden"
-}
-
-// Name returns the name of a mirror's folder in a form that is safe to print. It is * for all keys.
-func Name(folder string) string {
-	if folder == "" {
-		return "*"
-	}
-	return output.Printable(folder)
 }

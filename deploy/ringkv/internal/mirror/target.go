@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"ringkv/deploy/ringkv/internal/client"
-	"ringkv/deploy/ringkv/internal/output"
 	"ringkv/gateway/formats/checkpoint"
 	"ringkv/hashring/base/poll"
 	"ringkv/hashring/protocol/record"
@@ -230,7 +229,7 @@ func (r *run) awaitTurn(ctx context.Context) error {
 			return err
 		}
 		if last.IsZero() {
-			output.Inform("standing by: %v", errOtherMirror)
+			r.Inform("standing by: %v", errOtherMirror)
 		}
 		if own.Version != last {
 			last, renewed = own.Version, time.Now()

@@ -9,9 +9,10 @@ import (
 
 // A Printer prints the results of a command.
 type Printer struct {
+	*Console
 	Out   io.Writer
 	JSON  bool // -json is set
-	Quiet bool // -q is set
+	Quiet bool // hides summaries. Unlike Console.Quiet, it is unset if a summary is the result
 }
 
 // PrintJSON prints a result as one line.
@@ -22,7 +23,7 @@ func (p Printer) PrintJSON(result any) error {
 	if err := encoder.Encode(result); err != nil {
 		return err
 	}
-	HideProgress(p.Out)
+	p.HideProgress(p.Out)
 	_, err := p.Out.Write(EscapeJSON(line.Bytes(), p.Out))
 	return err
 }
@@ -36,7 +37,7 @@ func (p Printer) PrintSummary(format string, args ...any) error {
 	line := fmt.Sprintf(format, args...)
 	_, err := io.WriteString(p.Out, line+"\n")
 	if err != nil || WasClosed(p.Out) {
-		Insist("%s", line)
+		p.Insist("%s", line)
 	}
 	return err
 }

@@ -14,7 +14,7 @@ import (
 
 // This file follows the phases of a command whose time grows with a folder. progressview.go shows them.
 //
-//	ctx, stop := WithProgress(ctx)                             once for the command
+//	ctx, stop := console.WithProgress(ctx, out)                once for the command
 //	p := Begin(ctx, Phase{Name: "writing", Total: 1000000})    for each phase
 //	p.Add(1)                                                   writing: 250000 of 1000000 keys, 25%, about 3m0s left
 //	p.Finish()
@@ -46,6 +46,8 @@ type Progress struct {
 
 // A job is one run of a command.
 type job struct {
+	console *Console
+
 	mu     sync.Mutex  // guards phases
 	phases []*Progress // those that haven't finished, in the order of their beginning
 }
@@ -53,19 +55,20 @@ type job struct {
 type jobKey struct{}
 
 // WithProgress returns a context whose phases are shown on standard error until stop is called, except in quiet mode.
-func WithProgress(ctx context.Context) (_ context.Context, stop func()) {
-	screen := ScreenOf(os.Stderr)
-	if quiet.Load() {
+// out is the command's standard output.
+func (c *Console) WithProgress(ctx context.Context, out io.Writer) (_ context.Context, stop func()) {
+	screen := ScreenOf(c.Err)
+	if c.Quiet {
 		return ctx, func() {}
 	}
-	j, stopped, stderr := new(job), make(chan struct{}), os.Stderr
+	j, stopped := &job{console: c}, make(chan struct{})
 	var showing sync.WaitGroup
 	// The next program of a pipeline may write to the terminal too, and a redrawn line would overwrite that.
-	sharesTerminal := screen.isTerminal() && isPipe(os.Stdout)
+	sharesTerminal := screen.isTerminal() && isPipe(out)
 	if screen.isTerminal() && !sharesTerminal {
-		showing.Go(func() { j.draw(stderr, stopped) })
+		showing.Go(func() { j.draw(c.Err, stopped) })
 	} else {
-		showing.Go(func() { j.log(stderr, sharesTerminal, stopped) })
+		showing.Go(func() { j.log(c.Err, sharesTerminal, stopped) })
 	}
 	return context.WithValue(ctx, jobKey{}, j), func() {
 		close(stopped)
@@ -76,7 +79,7 @@ func WithProgress(ctx context.Context) (_ context.Context, stop func()) {
 // Begin starts a phase, which is shown in place of any earlier one until it finishes. It returns nil if the phase isn't shown.
 func Begin(ctx context.Context, phase Phase) *Progress {
 	j, ok := ctx.Value(jobKey{}).(*job)
-	if !ok || isStderr(phase.Out) {
+	if !ok || j.console.isStderr(phase.Out) {
 		return nil
 	}
 	if phase.Unit == "" {
@@ -102,14 +105,15 @@ func BeginReading(ctx context.Context, prefix string, out io.Writer) *Progress {
 }
 
 // isStderr reports whether what is written to out goes to the same terminal, file or pipe as standard error.
-func isStderr(out io.Writer) bool {
+func (c *Console) isStderr(out io.Writer) bool {
 	file, isFile := fileOf(out)
 	if !isFile {
 		return false
 	}
 	ours, _ := file.Stat() // SameFile is false after an error
-	theirs, _ := os.Stderr.Stat()
-	return os.SameFile(ours, theirs) || IsTerminal(file) && IsTerminal(os.Stderr)
+	stderr, _ := fileOf(c.Err)
+	theirs, _ := stderr.Stat()
+	return os.SameFile(ours, theirs) || IsTerminal(file) && IsTerminal(stderr)
 }
 
 // fileOf returns the file that out writes to, also if out is a Report.
@@ -166,7 +170,7 @@ func (p *Progress) Finish() {
 	p.job.mu.Lock()
 	p.job.phases = slices.DeleteFunc(p.job.phases, func(other *Progress) bool { return other == p })
 	p.job.mu.Unlock()
-	statusLine.erase()
+	p.job.console.statusLine.erase()
 }
 
 // current returns the phase to show, or nil.

@@ -2,6 +2,7 @@ package output
 
 import (
 	"context"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -11,16 +12,15 @@ import (
 )
 
 // logOf runs a command in fake time, and returns what it writes to a standard error that is a file.
-func logOf(t *testing.T, command func(context.Context)) string {
+func logOf(t *testing.T, console *Console, command func(context.Context)) string {
 	file, err := os.Create(filepath.Join(t.TempDir(), "stderr"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	before := os.Stderr
-	os.Stderr = file
-	defer func() { os.Stderr, _ = before, file.Close() }()
+	defer file.Close()
+	console.Err = file
 	synctest.Test(t, func(t *testing.T) {
-		ctx, stop := WithProgress(t.Context())
+		ctx, stop := console.WithProgress(t.Context(), io.Discard)
 		defer stop()
 		time.Sleep(time.Millisecond) // no sample coincides with a step of the command
 		command(ctx)
@@ -44,7 +44,7 @@ func work(ctx context.Context, phase Phase, seconds int) {
 }
 
 func TestALogGetsEachPhaseOfALongCommand(t *testing.T) {
-	got := logOf(t, func(ctx context.Context) {
+	got := logOf(t, new(Console), func(ctx context.Context) {
 		work(ctx, Phase{Name: "listing"}, 9)
 		work(ctx, Phase{Name: "reading"}, 3)
 		work(ctx, Phase{Name: "writing", Total: 6000}, 60)
@@ -67,16 +67,16 @@ func TestALogGetsNoProgress(t *testing.T) {
 	long := func(ctx context.Context) { work(ctx, Phase{Name: "reading"}, 60) }
 	for name, log := range map[string]func() string{
 		"of a short command": func() string {
-			return logOf(t, func(ctx context.Context) { work(ctx, Phase{Name: "reading"}, 9) })
+			return logOf(t, new(Console), func(ctx context.Context) { work(ctx, Phase{Name: "reading"}, 9) })
 		},
 		"in quiet mode": func() string {
-			defer BeQuiet()()
-			return logOf(t, long)
+			return logOf(t, &Console{Quiet: true}, long)
 		},
 		"among results, as with 2>&1": func() string {
-			return logOf(t, func(ctx context.Context) {
-				work(ctx, Phase{Name: "reading", Out: os.Stderr}, 60)
-				work(ctx, Phase{Name: "printing", Out: &report{out: os.Stderr}}, 60)
+			console := new(Console)
+			return logOf(t, console, func(ctx context.Context) {
+				work(ctx, Phase{Name: "reading", Out: console.Err}, 60)
+				work(ctx, Phase{Name: "printing", Out: &report{out: console.Err}}, 60)
 			})
 		},
 	} {
@@ -87,7 +87,7 @@ func TestALogGetsNoProgress(t *testing.T) {
 }
 
 func TestAnEstimateIgnoresEarlierRounds(t *testing.T) {
-	got := logOf(t, func(ctx context.Context) {
+	got := logOf(t, new(Console), func(ctx context.Context) {
 		p := Begin(ctx, Phase{Name: "copying"})
 		defer p.Finish()
 		p.Set(900, 1000)
@@ -104,13 +104,14 @@ func TestAnEstimateIgnoresEarlierRounds(t *testing.T) {
 
 func TestATerminalsLineMakesWayForOtherOutput(t *testing.T) {
 	var screen strings.Builder
+	console := new(Console)
 	mark := func() {
-		statusLine.mu.Lock() // it guards the writes to the terminal
-		defer statusLine.mu.Unlock()
+		console.statusLine.mu.Lock() // it guards the writes to the terminal
+		defer console.statusLine.mu.Unlock()
 		screen.WriteString("|")
 	}
-	logOf(t, func(ctx context.Context) {
-		j, stopped, ended := new(job), make(chan struct{}), make(chan struct{})
+	logOf(t, console, func(ctx context.Context) {
+		j, stopped, ended := &job{console: console}, make(chan struct{}), make(chan struct{})
 		go func() {
 			defer close(ended)
 			j.draw(&screen, stopped)
@@ -118,7 +119,7 @@ func TestATerminalsLineMakesWayForOtherOutput(t *testing.T) {
 		time.Sleep(time.Millisecond)
 		p := Begin(context.WithValue(ctx, jobKey{}, j), Phase{Name: "a"})
 		time.Sleep(time.Second)
-		Hint("a warning")
+		console.Hint("a warning")
 		mark()
 		time.Sleep(time.Second)
 		p.Finish()

@@ -57,8 +57,8 @@ func (j *job) log(to io.Writer, onlyWhileCounting bool, stopped <-chan struct{})
 
 // draw updates the terminal's last line until stopped is closed.
 func (j *job) draw(terminal io.Writer, stopped <-chan struct{}) {
-	statusLine.hide()
-	defer statusLine.erase()
+	j.console.statusLine.hide()
+	defer j.console.statusLine.erase()
 	text := func() string {
 		p := j.current()
 		if p == nil {
@@ -77,18 +77,16 @@ func (j *job) draw(terminal io.Writer, stopped <-chan struct{}) {
 		case <-stopped:
 			return
 		case <-ticker.C:
-			statusLine.draw(terminal, text)
+			j.console.statusLine.draw(terminal, text)
 		}
 	}
 }
 
-func isPipe(file *os.File) bool {
+func isPipe(out io.Writer) bool {
+	file, _ := fileOf(out) // Stat fails for nil
 	info, err := file.Stat()
 	return err == nil && info.Mode()&os.ModeNamedPipe != 0
 }
-
-// statusLine is global, as standard error is.
-var statusLine terminalLine
 
 // A terminalLine is a line that is overwritten in place. Errors of the terminal are ignored: they mean that it is gone.
 type terminalLine struct {
@@ -130,8 +128,8 @@ func (l *terminalLine) hide() {
 }
 
 // HideProgress makes way for whole lines that are about to be written to out during a phase, if out is a terminal.
-func HideProgress(out io.Writer) {
+func (c *Console) HideProgress(out io.Writer) {
 	if IsTerminal(out) {
-		statusLine.hide()
+		c.statusLine.hide()
 	}
 }

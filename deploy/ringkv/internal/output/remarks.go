@@ -2,39 +2,55 @@ package output
 
 import (
 	"fmt"
+	"io"
 	"os"
 	"strconv"
-	"sync/atomic"
+
+	"ringkv/hashring/base/humantext"
 )
 
-// quiet is global, as standard error is.
-var quiet atomic.Bool
+// A Console is the user's side of one run of a command: its standard input, and the standard error that gets its remarks
+// and its progress. It is safe for concurrent use.
+type Console struct {
+	In    *os.File
+	Err   io.Writer
+	Quiet bool // hides progress and the remarks of Inform
 
-// BeQuiet hides progress and the remarks of Inform, until restore is called.
-func BeQuiet() (restore func()) {
-	quiet.Store(true)
-	return func() { quiet.Store(false) }
+	statusLine terminalLine
 }
 
+// IsInteractive reports whether the user can see a question, and answer it.
+func (c *Console) IsInteractive() bool { return IsTerminal(c.In) && IsTerminal(c.Err) }
+
 // Inform is Hint for a remark that only says what a command does or has done as it was told to. Quiet mode hides it.
-func Inform(format string, args ...any) {
-	if !quiet.Load() {
-		Hint(format, args...)
+func (c *Console) Inform(format string, args ...any) {
+	if !c.Quiet {
+		c.Hint(format, args...)
 	}
 }
 
 // Hint prints a warning to standard error, so that it stays out of the output that scripts read. Quiet mode keeps it.
-func Hint(format string, args ...any) {
-	statusLine.hide()
-	fmt.Fprintf(os.Stderr, "ringkv: "+format+"\n", args...)
+func (c *Console) Hint(format string, args ...any) {
+	c.statusLine.hide()
+	_, _ = fmt.Fprintf(c.Err, "ringkv: "+format+"\n", args...) // a lost remark must not end the command
+}
+
+// HintKeys lists some of so many keys.
+func (c *Console) HintKeys(some []string, total int) {
+	for _, key := range some {
+		c.Hint("  %s", Printable(key))
+	}
+	if more := total - len(some); more > 0 {
+		c.Hint("  %s", humantext.AndMore("…", more))
+	}
 }
 
 // Insist is Hint for what the user must not miss. If standard error is closed, as in 2>&1 | head, it prints to the
 // terminal.
-func Insist(format string, args ...any) {
-	statusLine.hide()
+func (c *Console) Insist(format string, args ...any) {
+	c.statusLine.hide()
 	line := fmt.Sprintf("ringkv: "+format+"\n", args...)
-	if _, err := os.Stderr.WriteString(line); err == nil {
+	if _, err := io.WriteString(c.Err, line); err == nil {
 		return
 	}
 	if terminal, err := os.OpenFile("/dev/tty", os.O_WRONLY, 0); err == nil {

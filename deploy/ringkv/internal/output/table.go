@@ -19,14 +19,17 @@ type Table interface {
 	Flush() error
 }
 
-// NewTable returns an empty table. Only a terminal gets the header.
-func NewTable(to io.Writer, header string) Table { return ScreenOf(to).newTable(to, header, false) }
+// NewTable returns an empty table. Only a terminal gets the header. The progress of ctx makes way for the rows.
+func NewTable(ctx context.Context, to io.Writer, header string) Table {
+	j, _ := ctx.Value(jobKey{}).(*job)
+	return ScreenOf(to).newTable(to, header, false, j)
+}
 
-func (s Screen) newTable(to io.Writer, header string, compact bool) Table {
+func (s Screen) newTable(to io.Writer, header string, compact bool, j *job) Table {
 	if !s.isTerminal() {
 		return tabwriter.NewWriter(to, 0, 0, len(gap), ' ', 0)
 	}
-	return &fittedTable{to: to, layout: layout{screen: s, titles: cellsOf(header), compact: compact}}
+	return &fittedTable{to: to, job: j, layout: layout{screen: s, titles: cellsOf(header), compact: compact}}
 }
 
 // Align returns a whole Table. The first line of rows is the header, which pipes get, too.
@@ -41,7 +44,7 @@ func (s Screen) align(rows string, compact bool) string {
 		header, rows, _ = strings.Cut(rows, "\n")
 	}
 	var b strings.Builder
-	table := s.newTable(&b, header, compact)
+	table := s.newTable(&b, header, compact, nil)
 	_, _ = io.WriteString(table, rows) // a Builder takes everything
 	_ = table.Flush()
 	return b.String()
@@ -51,6 +54,7 @@ func (s Screen) align(rows string, compact bool) string {
 type fittedTable struct {
 	strings.Builder
 	to     io.Writer
+	job    *job // nil if no progress is shown
 	layout layout
 }
 
@@ -59,7 +63,9 @@ func (t *fittedTable) Flush() error {
 	if t.Len() == 0 {
 		return nil
 	}
-	HideProgress(t.to)
+	if t.job != nil {
+		t.job.console.HideProgress(t.to)
+	}
 	_, err := io.WriteString(t.to, t.layout.format(t.String()))
 	return err
 }
@@ -90,7 +96,7 @@ func (s *Spool[T]) Print(ctx context.Context, to io.Writer, header string, concu
 		phase.Name, phase.Unit = "planning", "key"
 	}
 	if IsTerminal(to) {
-		out, phase.Out = NewTable(to, header), nil // the table makes way for its rows
+		out, phase.Out = NewTable(ctx, to, header), nil // the table makes way for its rows
 	} else if concurrency == 1 {
 		batch = 1
 	}

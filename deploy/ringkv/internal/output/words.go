@@ -62,3 +62,21 @@ func ShellWord(word string) string {
 	}
 	return string(quoted) + "'"
 }
+
+// ShellOperand returns a name as the last argument of a suggested command: quoted for a shell, and after -- if the
+// command would take it for a flag.
+func ShellOperand(name string) string {
+	if strings.HasPrefix(name, "-") {
+		return "-- " + ShellWord(name)
+	}
+	return ShellWord(name)
+}
+
+// ShellWords returns a command line, quoted for a shell.
+func ShellWords(words []string) string {
+	quoted := make([]string, len(words))
+	for i, word := range words {
+		quoted[i] = ShellWord(word)
+	}
+	return strings.Join(quoted, " ")
+}

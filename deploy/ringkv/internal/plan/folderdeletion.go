@@ -129,7 +129,7 @@ func (p *Plan) commitFolderDeletion(ctx context.Context) error {
 		p.mu.Lock()
 		p.Undo.addUnknown()
 		p.mu.Unlock()
-		insistOnUndo(p.UndoCommand(ctx))
+		insistOnUndo(p.Console, p.UndoCommand(ctx))
 		return fmt.Errorf("%w. Either the folder was deleted, or none of its keys: look with ringkv ls, or run rm again", err)
 	case err != nil:
 		return fmt.Errorf("nothing was changed: %w. Or add -key-by-key", err)
@@ -140,7 +140,7 @@ func (p *Plan) commitFolderDeletion(ctx context.Context) error {
 		err = p.settleKept(ctx, result.Kept, kept)
 	}
 	if err != nil {
-		insistOnUndo(p.UndoCommand(ctx))
+		insistOnUndo(p.Console, p.UndoCommand(ctx))
 		return fmt.Errorf("the folder was deleted, except for keys that may have changed since the plan: %w. %s", err, p.Resume)
 	}
 	return p.printOutcome(ctx)

@@ -62,7 +62,7 @@ func (p *Plan) historyShortfall(ctx context.Context, m mode) string {
 func CheckHistory(ctx context.Context, gateway *client.Client, since record.Version, need capacity.HistoryNeed) (shortfall string) {
 	shortfall, err := gateway.CheckHistory(ctx, since, need)
 	if err != nil && ctx.Err() == nil {
-		output.Hint("can't check whether the old values fit into history: %v", err)
+		gateway.Console.Hint("can't check whether the old values fit into history: %v", err)
 	}
 	return shortfall
 }
@@ -96,9 +96,9 @@ func (p *Plan) checkUndoable(ctx context.Context) error {
 }
 
 // WarnOfNoUndo says that a change can't be undone because of a shortfall, unless that is empty.
-func WarnOfNoUndo(shortfall string) {
+func WarnOfNoUndo(console *output.Console, shortfall string) {
 	if shortfall != "" {
-		output.Hint("this can't be undone, since %s. To keep the present values, first save them with ringkv export", shortfall)
+		console.Hint("this can't be undone, since %s. To keep the present values, first save them with ringkv export", shortfall)
 	}
 }
 
@@ -112,7 +112,7 @@ func (p undoRoute) checkUndoFits(ctx context.Context) error {
 		return fmt.Errorf("this undo would evict old values before it has restored them, since %s. Give the nodes a "+
 			"larger -history-size or disk", shortfall)
 	}
-	output.Hint("to restore the old values from a file, run the following. Unlike undo, that deletes no key, and overwrites "+
+	p.Hint("to restore the old values from a file, run the following. Unlike undo, that deletes no key, and overwrites "+
 		"all changes there since that time:\n  %s", strings.Join(p.FromFile, "\n  "))
 	return fmt.Errorf("this undo would evict old values before it has restored them, since %s. Run the commands above, or "+
 		"give the nodes a larger -history-size or disk", shortfall)

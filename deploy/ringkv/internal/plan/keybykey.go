@@ -184,8 +184,8 @@ func (p *Plan) commitKeyByKey(ctx context.Context) error {
 		undo = p.UndoCommand(ctx)
 	}
 	if undo != "" {
-		insistOnUndo(undo)
-		output.Hint("keep that line: a second run prints the undo of only its own keys")
+		insistOnUndo(p.Console, undo)
+		p.Hint("keep that line: a second run prints the undo of only its own keys")
 	}
 	if p.JSON {
 		_ = p.PrintJSON(p.outcome(undo)) // err is the error to report

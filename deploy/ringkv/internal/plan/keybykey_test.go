@@ -2,6 +2,7 @@ package plan
 
 import (
 	"context"
+	"io"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -36,10 +37,11 @@ func TestKeyByKeyBoundsKeysAndBytesInFlight(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			var begun atomic.Int64
 			answer := make(chan struct{})
-			p := Plan{Env: Env{Printer: output.Printer{Quiet: true}}, route: blockedRoute{write: func() {
-				begun.Add(1)
-				<-answer
-			}}}
+			p := Plan{Env: Env{Printer: output.Printer{Console: &output.Console{Err: io.Discard}, Quiet: true}},
+				route: blockedRoute{write: func() {
+					begun.Add(1)
+					<-answer
+				}}}
 			defer p.steps.Close()
 			for range tt.want + 1 {
 				if err := p.add(&tt.step); err != nil {

@@ -8,7 +8,6 @@ import (
 
 	"ringkv/deploy/ringkv/internal/checkout"
 	"ringkv/deploy/ringkv/internal/client"
-	"ringkv/deploy/ringkv/internal/output"
 )
 
 // This file decides whether a plan is atomic or goes key by key, and tells the user.
@@ -111,12 +110,12 @@ func (p *Plan) announce() {
 	switch {
 	case p.Single:
 	case p.mode == keyByKey && !isAsRequested:
-		output.Hint("%s: %v", notAtomic, p.obstacle)
+		p.Hint("%s: %v", notAtomic, p.obstacle)
 	case p.DryRun:
 	case p.mode == keyByKey:
-		output.Inform(notAtomic)
+		p.Inform(notAtomic)
 	default:
-		output.Inform("the keys will change atomically")
+		p.Inform("the keys will change atomically")
 	}
-	WarnOfNoUndo(p.Undo.shortfall)
+	WarnOfNoUndo(p.Console, p.Undo.shortfall)
 }

@@ -156,7 +156,7 @@ func (p *Plan) Run(ctx context.Context, ask func(ctx context.Context, question s
 		return fmt.Errorf("nothing was changed: %w", err)
 	}
 	if p.DryRun {
-		output.Inform("%s would change", output.Count(p.todo, "key"))
+		p.Inform("%s would change", output.Count(p.todo, "key"))
 	}
 	return p.commit(ctx)
 }
@@ -253,10 +253,10 @@ func (p *Plan) reportSecondInterrupt() (stop func()) {
 			return
 		}
 		p.mu.Lock()
-		output.Insist("interrupted when %d of %s were %s. The outcome of the writes in flight is unknown: look at "+
+		p.Insist("interrupted when %d of %s were %s. The outcome of the writes in flight is unknown: look at "+
 			"ringkv log", p.done, output.Count(p.todo, "key"), p.Verb.orChange().Outcome)
 		p.Undo.addUnknown()
-		insistOnUndo(p.Undo.Command())
+		insistOnUndo(p.Console, p.Undo.Command())
 		os.Exit(130) // as a shell reports death by SIGINT
 	})
 	return func() {

@@ -54,7 +54,7 @@ func (p *Plan) row(s *Step) (line string) {
 	if p.ShowsDiffs() {
 		line += s.Diff
 	} else if s.Skip && p.hidesRows() {
-		output.Hint("%s stays: %s", output.Printable(s.Key), s.Reason)
+		p.Hint("%s stays: %s", output.Printable(s.Key), s.Reason)
 	}
 	return line
 }
@@ -73,16 +73,16 @@ func (p *Plan) RowsOut() io.Writer {
 // Remark says what the rows imply, and don't show.
 func (p *Plan) Remark() {
 	if p.spared > 0 {
-		output.Hint("leaving %s alone because of locks: see -include-locked", output.Count(p.spared, "key"))
+		p.Hint("leaving %s alone because of locks: see -include-locked", output.Count(p.spared, "key"))
 	}
 	if p.endedLocks.N > 0 {
-		output.Hint("this ends the lock of %s, so that a second session can acquire it", p.endedLocks)
+		p.Hint("this ends the lock of %s, so that a second session can acquire it", p.endedLocks)
 	}
 	if p.changedLocks.N > 0 {
-		output.Hint("this changes %s, on which the holder of a lock or semaphore may rely", p.changedLocks)
+		p.Hint("this changes %s, on which the holder of a lock or semaphore may rely", p.changedLocks)
 	}
 	if p.newTTLs.N > 0 {
-		output.Hint("this also adds or removes the ttl of %s", p.newTTLs)
+		p.Hint("this also adds or removes the ttl of %s", p.newTTLs)
 	}
 }
 
@@ -140,9 +140,9 @@ func (p *Plan) printStays(key, why string) (err error) {
 	case p.JSON:
 		err = p.PrintJSON(jsonRow{Key: key, Action: "stays", Reason: why})
 	case p.Quiet:
-		output.Hint("%s stays: %s", output.Printable(key), why)
+		p.Hint("%s stays: %s", output.Printable(key), why)
 	default:
-		output.HideProgress(p.Out)
+		p.HideProgress(p.Out)
 		_, err = fmt.Fprintf(p.Out, "%s stays: %s\n", output.Printable(key), why)
 	}
 	return err

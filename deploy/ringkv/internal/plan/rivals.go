@@ -78,7 +78,7 @@ func (p *Plan) warnOfRollouts(ctx context.Context) {
 		isWritten := func(c changeset.Change) bool { return !c.Check && strings.HasPrefix(c.Key, r.Folder) }
 		for s, err := range p.steps.All() {
 			if err == nil && slices.ContainsFunc(s.changes(), isWritten) {
-				output.Hint("a change of %s is rolling out, and a write to its keys ends that rollout: see ringkv rollouts",
+				p.Hint("a change of %s is rolling out, and a write to its keys ends that rollout: see ringkv rollouts",
 					output.Printable(r.Folder))
 				break
 			}
