@@ -134,13 +134,13 @@ func (c *Client) readBatches(ctx context.Context, r Request, yield func([]json.R
 			continue
 		}
 		var line struct {
-			problem
+			Problem
 			Cursor string
 		}
 		if err := json.Unmarshal(text, &line); err != nil {
 			return unreadable(err)
-		} else if line.Error != "" {
-			return &Error{Name: line.Error, Detail: line.Detail, Retryable: line.Retryable}
+		} else if line.Name != "" {
+			return &Error{Name: line.Name, Detail: line.Detail, Retryable: line.Retryable}
 		}
 		batch = append(batch, text)
 		if line.Cursor != "" {

@@ -337,8 +337,8 @@ func (b *backupRun) export(ctx context.Context, draft *backups.Draft, table keys
 		err = b.exportCut(ctx, &e, cut)
 	}
 	b.isFromHistory, b.future = err == nil && !cut.NoHistory, cut.Future
-	switch f, failed := errors.AsType[*client.Failure](err); {
-	case cut.NoHistory, failed && f.Status == http.StatusGone:
+	switch f := client.FailureOf(err); {
+	case cut.NoHistory, f.Status == http.StatusGone:
 		b.notOneMoment = "the nodes' history doesn't cover it"
 	case client.LacksRoute(err):
 		b.notOneMoment = "the gateway can't export a point in time"

@@ -76,7 +76,7 @@ func (b *backupRun) retryLog(ctx context.Context, read func() error) error {
 	return b.Gateway.Retry(ctx, func() (bool, error) {
 		err := read()
 		if errors.Is(err, backups.ErrAuthorsUnavailable) {
-			err = &client.Failure{Answer: client.Answer{Detail: err.Error()}, Transient: true}
+			err = &client.Failure{Problem: client.Problem{Detail: err.Error()}, Transient: true}
 		}
 		return false, err
 	})
@@ -239,7 +239,7 @@ func (l gatewayLog) Owners(ctx context.Context, since time.Time) ([]json.RawMess
 
 // asTooOld returns a *backups.TooOld if a request has failed because the history begins later, and otherwise err.
 func asTooOld(err error) error {
-	if f, failed := errors.AsType[*client.Failure](err); failed && f.Status == http.StatusGone && !f.Since.IsZero() {
+	if f := client.FailureOf(err); f.Status == http.StatusGone && !f.Since.IsZero() {
 		return &backups.TooOld{Begins: f.Since, Partial: f.Partial}
 	}
 	return err

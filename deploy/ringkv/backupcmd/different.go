@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"ringkv/deploy/ringkv/internal/cli"
-	"ringkv/deploy/ringkv/internal/client"
 	"ringkv/deploy/ringkv/internal/output"
 )
 
@@ -19,7 +18,7 @@ type differences struct {
 }
 
 // add takes the response to one batch.
-func (d *differences) add(counts client.Answer) {
+func (d *differences) add(counts importCounts) {
 	d.n += counts.Different
 	d.names = append(d.names, counts.DifferentKeys...)
 	slices.Sort(d.names)

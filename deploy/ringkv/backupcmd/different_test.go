@@ -8,7 +8,6 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/deploy/ringkv/internal/client"
 	"ringkv/deploy/ringkv/internal/clitest"
 	"ringkv/integration/inprocess"
 )
@@ -55,7 +54,7 @@ func TestDifferencesOfSeveralBatches(t *testing.T) {
 	said := clitest.Hints(t)
 	var d differences
 	for n := range 30 {
-		d.add(client.Answer{Kept: 5, Different: 2, DifferentKeys: []string{fmt.Sprintf("k%02d\n", n)}})
+		d.add(importCounts{Kept: 5, Different: 2, DifferentKeys: []string{fmt.Sprintf("k%02d\n", n)}})
 	}
 	d.warn(clitest.ProgramOf(t).Console, fromBackup, false)
 	text := said()

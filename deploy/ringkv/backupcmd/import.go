@@ -207,6 +207,24 @@ var (
 	fromBackup = importSource{"backup", "a restore", "stop the programs that use these keys, and restore again with -replace"}
 )
 
+// importCounts are the response of /import. Its errors have them too.
+type importCounts struct {
+	Stored, Kept, Expired int
+	Line                  int    // the line that has failed
+	StoredLater           int    `json:"stored_later"` // keys behind that line that were stored all the same
+	Locked                int    // number of kept keys that belong to locks: see changeset.Spared
+	LockedKey             string `json:"locked_key"`    // one of them
+	InConsul              int    `json:"in_consul"`     // keys that were skipped, since they aren't ringkv's
+	InConsulKey           string `json:"in_consul_key"` // one of them
+
+	Different     int      // kept keys that have another value than their line
+	DifferentKeys []string `json:"different_keys"` // the first of them
+
+	Need capacity.Need // the room that an import would take, if its dry run was asked for that
+	// HistoryNeed goes with Need, and has what the import would add to history.
+	HistoryNeed capacity.HistoryNeed `json:"history_need"`
+}
+
 // An importer sends keys to a gateway, in batches.
 type importer struct {
 	gateway  *client.Client
@@ -227,7 +245,7 @@ type importer struct {
 	shadowed   output.SomeKeys // were skipped because they match pins
 
 	mu        sync.Mutex           // guards what follows
-	counts    client.Answer        // the counts of all batches
+	counts    importCounts         // the counts of all batches
 	need      capacity.Need        // the room that the keys would take, in a dry run that asks for it
 	history   capacity.HistoryNeed // what they would add to history, in such a dry run
 	locked    output.SomeKeys      // were kept in spite of -replace
@@ -258,7 +276,7 @@ func (i *importer) report(ctx context.Context, c cli.Call) error {
 		i.err = errors.New("stopped before the end: " + i.again)
 	case i.err != nil && i.dryRun:
 		i.err = fmt.Errorf("%s would stop at line %d: %w", i.source.run, i.line, i.err)
-	case i.err != nil && (i.line > 1 || !refused || f.Answer.Error != ""):
+	case i.err != nil && (i.line > 1 || !refused || f.Name != ""):
 		but := ""
 		if i.superseded > 0 {
 			but = ", unless they come again later"
@@ -349,7 +367,7 @@ func (i *importer) send(ctx context.Context, file recordReader, survey *keyfile.
 	post := func(b batch) {
 		weight := int64(min(max(len(b.text), maxInflight/keyspace.RequestConcurrency), maxInflight))
 		if err := i.inflight.Acquire(ctx, weight); err != nil {
-			i.tally(client.Answer{}, b.lines[0], err)
+			i.tally(importCounts{}, b.lines[0], err)
 			return
 		}
 		sending.Go(func() {
@@ -384,7 +402,7 @@ func (i *importer) send(ctx context.Context, file recordReader, survey *keyfile.
 		if err == io.EOF {
 			break
 		} else if err != nil {
-			i.tally(client.Answer{}, file.Line(), err)
+			i.tally(importCounts{}, file.Line(), err)
 			break
 		}
 		b.text, b.lines = append(b.text, line...), append(b.lines, file.Line())
@@ -393,20 +411,18 @@ func (i *importer) send(ctx context.Context, file recordReader, survey *keyfile.
 
 // post sends a batch, and retries the rest of it after a transient failure.
 func (i *importer) post(ctx context.Context, b batch) {
-	var last client.Answer // a retry sends the keys behind a failed line again, and counts them then
+	var last importCounts // a retry sends the keys behind a failed line again, and counts them then
 	path := "/import"
 	if i.dryRun {
 		path = importDryRun
 	}
 	err := i.gateway.Retry(ctx, func() (progressed bool, err error) {
-		var counts client.Answer
+		var counts importCounts
 		_, err = i.gateway.FetchJSON(ctx, client.Request{Method: http.MethodPost, Path: path, Query: i.query,
 			Header: i.gateway.BulkHeader(), Body: b.text}, &counts)
-		f, failed := errors.AsType[*client.Failure](err)
-		if failed {
-			counts = f.Answer
-		}
-		if err != nil && !(failed && f.NoEffect) || last.StoredLater > 0 {
+		f := client.FailureOf(err)
+		f.DecodeMembers(&counts)
+		if (err != nil && !f.NoEffect) || last.StoredLater > 0 {
 			i.uncertain.Store(true)
 		}
 		last = counts
@@ -416,19 +432,19 @@ func (i *importer) post(ctx context.Context, b batch) {
 		}
 		return counts.Line > 1, err
 	})
-	if f, failed := errors.AsType[*client.Failure](err); failed && f.Status == http.StatusRequestEntityTooLarge &&
+	if f := client.FailureOf(err); f.Status == http.StatusRequestEntityTooLarge &&
 		!f.FromProxy && f.Key == "" && len(b.lines) == 1 { // the gateway hasn't read it
 		rec, _ := keyfile.ParseLine(b.text) // AppendLine has written it
 		err = fmt.Errorf("%s: the value has %d bytes, which is too much for the gateway: raise its -max-value, or "+
 			"-max-inflight", output.Printable(rec.Key), len(rec.Value))
 	}
 	if err != nil {
-		i.tally(client.Answer{Stored: last.StoredLater}, b.lines[0], err)
+		i.tally(importCounts{Stored: last.StoredLater}, b.lines[0], err)
 	}
 }
 
 // tally adds up the counts, and keeps the error of the earliest line that has one.
-func (i *importer) tally(counts client.Answer, line int, err error) {
+func (i *importer) tally(counts importCounts, line int, err error) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.counts.Stored += counts.Stored

@@ -72,7 +72,7 @@ func (e *importExtent) mayExceedHistory(ctx context.Context, gateway *client.Cli
 // countsNeed reports whether the gateway has dry runs that count. It makes one attempt, so that an outage doesn't keep
 // the import waiting twice.
 func countsNeed(ctx context.Context, gateway *client.Client) bool {
-	var answer client.Answer
+	var answer importCounts
 	r := client.Request{Method: http.MethodPost, Path: importDryRun, Query: url.Values{"need": {""}}}
 	_, err := gateway.FetchJSON(ctx, r, &answer)
 	return err == nil && answer.Need != nil

@@ -260,7 +260,7 @@ func (r *restoreRun) restoreOwners(ctx context.Context, folders json.RawMessage)
 		var names []string
 		err := r.Gateway.Call(ctx, client.Request{Path: "/v1/kv/" + folder,
 			Query: url.Values{"keys": {""}, "separator": {"/"}}}, &names)
-		if f, failed := errors.AsType[*client.Failure](err); failed && f.Missing ||
+		if client.FailureOf(err).Missing ||
 			err == nil && !slices.ContainsFunc(names, changes) {
 			continue
 		}

@@ -80,7 +80,7 @@ func (p *restorePlan) sendPending(ctx context.Context, i *importer) (sample stri
 	}
 	keys, err := p.pendingKeys(ctx)
 	if err != nil {
-		i.tally(client.Answer{}, 1, err)
+		i.tally(importCounts{}, 1, err)
 		return ""
 	}
 	i.send(ctx, keys, &keyfile.Survey{Keys: total})
@@ -146,7 +146,7 @@ func (p *restorePlan) importStep(ctx context.Context, s *plan.Step) (hasWritten 
 	case i.counts.Stored > 0, isEqual && isUncertain:
 		return true, nil
 	}
-	p.result.tally(client.Answer{Kept: i.counts.Kept, Expired: i.counts.Expired, Different: i.different.n,
+	p.result.tally(importCounts{Kept: i.counts.Kept, Expired: i.counts.Expired, Different: i.different.n,
 		DifferentKeys: i.different.names, Locked: i.locked.N, LockedKey: i.locked.First, InConsul: i.consul.N,
 		InConsulKey: i.consul.First}, 0, nil)
 	return false, nil

@@ -2,7 +2,6 @@ package backupcmd
 
 import (
 	"context"
-	"errors"
 	"flag"
 	"fmt"
 	"slices"
@@ -73,8 +72,7 @@ func openAsItIs(ctx context.Context, c cli.Call, flags *cli.Flags) error {
 	c.Gateway.JoinRestore()
 	table, err := keyspace.ReadOwnerTable(ctx, c.Gateway)
 	wasClosed := c.Gateway.HasFoundClosed()
-	f, failed := errors.AsType[*client.Failure](err)
-	isDenied := failed && f.Answer.Error == "forbidden" // a gateway checks the token only once it has admitted the request
+	isDenied := client.FailureOf(err).Name == "forbidden" // a gateway checks the token only once it has admitted the request
 	if err != nil && !isDenied && !wasClosed {
 		return err
 	}

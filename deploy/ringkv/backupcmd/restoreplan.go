@@ -94,8 +94,8 @@ func isRejected(err error) bool {
 	if client.WaitsForRestore(err) {
 		return true
 	}
-	f, failed := errors.AsType[*client.Failure](err)
-	return failed && !f.Transient && (f.Status/100 == 4 || f.Status == http.StatusNotImplemented)
+	f := client.FailureOf(err)
+	return !f.Transient && (f.Status/100 == 4 || f.Status == http.StatusNotImplemented)
 }
 
 // carryOut restores the keys. Unless it returns another error than a *settings.Exit, the result then has the counts, and
@@ -260,7 +260,7 @@ func (p *restorePlan) compareKey(ctx context.Context, want backups.Entry, now re
 	case now.SameValue(want.Record):
 		p.equal++
 	case !replaces:
-		p.result.tally(client.Answer{Kept: 1, Different: 1, DifferentKeys: []string{want.Key}}, 0, nil)
+		p.result.tally(importCounts{Kept: 1, Different: 1, DifferentKeys: []string{want.Key}}, 0, nil)
 	default:
 		return p.addOverwrite(ctx, want.Record, now, add)
 	}
@@ -276,7 +276,7 @@ func (p *restorePlan) addOverwrite(ctx context.Context, want, now record.Record,
 		return notPending, err
 	}
 	if s.Spared {
-		p.result.tally(client.Answer{Kept: 1, Locked: 1, LockedKey: want.Key}, 0, nil)
+		p.result.tally(importCounts{Kept: 1, Locked: 1, LockedKey: want.Key}, 0, nil)
 		return notPending, add(s)
 	}
 	p.overwrites++

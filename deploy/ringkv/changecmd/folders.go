@@ -24,7 +24,7 @@ func eachInFolder(ctx context.Context, c cli.Call, name string, do func(record.R
 	})
 	if found == 0 && err == nil && name != cli.AsFolder(name) {
 		keyErr := c.Gateway.CheckExists(ctx, name)
-		if f, failed := errors.AsType[*client.Failure](keyErr); failed && f.Transient {
+		if client.FailureOf(keyErr).Transient {
 			return keyErr
 		} else if keyErr == nil {
 			return fmt.Errorf("%s is a key, and no folder: leave out -r", output.Printable(name))

@@ -99,11 +99,11 @@ func (only putCondition) write(ctx context.Context, c cli.Call, r client.Request
 	}
 	var answer json.RawMessage // true or false from Consul's API, and otherwise an object
 	err := c.Gateway.WriteInto(ctx, r, &answer)
-	f, failed := errors.AsType[*client.Failure](err)
-	switch refused := string(answer) == "false" || failed && f.Status == http.StatusPreconditionFailed; {
+	f := client.FailureOf(err)
+	switch refused := string(answer) == "false" || f.Status == http.StatusPreconditionFailed; {
 	case refused && only.absent:
 		err = cli.AnswerNo(errors.New("nothing was stored, since the key exists"))
-	case refused && failed && !f.Present.IsZero():
+	case refused && !f.Present.IsZero():
 		err = cli.AnswerNo(fmt.Errorf("nothing was stored, since the key has the version %s, written %s", f.Present,
 			output.ShortTime(f.Present.Time())))
 	case refused:

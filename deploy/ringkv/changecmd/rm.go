@@ -170,7 +170,7 @@ func undoOfDelete(ctx context.Context, c cli.Call, undoWords []string, run recor
 	if err != nil || !undo.Writes.IsSet() {
 		err = find(nil)
 	}
-	if f, failed := errors.AsType[*client.Failure](err); ctx.Err() != nil || failed && f.Transient {
+	if ctx.Err() != nil || client.FailureOf(err).Transient {
 		c.Hint("the history can't be read. To undo this, give ringkv undo -change its TIME from ringkv log %s",
 			output.ShellOperand(c.Arg()))
 	}

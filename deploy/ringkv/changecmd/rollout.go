@@ -124,6 +124,7 @@ func (r *rolloutRun) run(ctx context.Context) error {
 func (r *rolloutRun) drive(ctx context.Context) error {
 	for answered := time.Now(); ; poll.Pause(ctx, pollEvery) {
 		verdict, err := r.poll(ctx)
+		conflicts := client.Conflicts(err)
 		switch f, fromGateway := errors.AsType[*client.Failure](err); {
 		case ctx.Err() != nil:
 			return errors.New("the command was interrupted")
@@ -131,8 +132,8 @@ func (r *rolloutRun) drive(ctx context.Context) error {
 			return verdict
 		case err == nil:
 			answered = time.Now()
-		case fromGateway && len(f.Changed) > 0:
-			return fmt.Errorf("%s: %s", output.Printable(f.Changed[0].Key), plan.ExplainConflict(f.Changed[0]))
+		case len(conflicts) > 0:
+			return fmt.Errorf("%s: %s", output.Printable(conflicts[0].Key), plan.ExplainConflict(conflicts[0]))
 		case fromGateway && !f.Transient, time.Since(answered) >= r.Grace:
 			return err
 		default:
@@ -231,7 +232,7 @@ func (r *rolloutRun) checkRest(ctx context.Context) error {
 	if r.rest.Query != nil && plan.MayBeRefusedCondition(err, len(r.rest.Changes)) {
 		err = r.check(ctx, client.OneStep{Path: r.rest.Path, Changes: r.rest.Changes})
 	}
-	if hasStatus(err, http.StatusPreconditionFailed) {
+	if client.FailureOf(err).Status == http.StatusPreconditionFailed {
 		return err
 	}
 	return nil
@@ -252,7 +253,8 @@ func (r *rolloutRun) end(ctx context.Context) {
 	ctx, cancel := context.WithTimeoutCause(context.WithoutCancel(ctx), rollouts.PollTimeout, rollouts.ErrNoAnswer)
 	defer cancel()
 	err := r.gateway.Call(ctx, r.request(http.MethodDelete), new(rollout.Status))
-	if r.status.ID = ""; err != nil && !hasStatus(err, http.StatusConflict) { // that status says that it has ended already
+	r.status.ID = ""
+	if err != nil && client.FailureOf(err).Status != http.StatusConflict { // that status says that it has ended already
 		r.Hint("can't end the rollout now, so the gateways will end it within %v: %v", rollout.Lease, err)
 	}
 }
@@ -278,9 +280,4 @@ func (r *rolloutRun) awaitRecovery(ctx context.Context) {
 
 func (r *rolloutRun) request(method string) client.Request {
 	return client.Request{Method: method, Path: rolloutsPath + r.folder, Query: url.Values{"id": {r.status.ID}}}
-}
-
-func hasStatus(err error, status int) bool {
-	f, failed := errors.AsType[*client.Failure](err)
-	return failed && f.Status == status
 }

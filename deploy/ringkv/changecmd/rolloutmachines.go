@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"ringkv/deploy/ringkv/internal/client"
 	"ringkv/deploy/ringkv/internal/guards"
 	"ringkv/deploy/ringkv/internal/output"
 	"ringkv/deploy/ringkv/internal/rollouts"
@@ -34,7 +35,7 @@ func (r *rolloutRun) prepare(ctx context.Context, p *guards.GuardedPlan, folder 
 		return err
 	}
 	err = r.post(ctx, url.Values{"dry-run": {""}})
-	if err != nil && !(p.DryRun && hasStatus(err, http.StatusForbidden)) { // CI may only read
+	if err != nil && !(p.DryRun && client.FailureOf(err).Status == http.StatusForbidden) { // CI may only read
 		return err
 	}
 	broken := r.brokenEarlier(nodes, false)

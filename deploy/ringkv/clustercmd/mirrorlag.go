@@ -40,8 +40,7 @@ func readLags(ctx context.Context, c cli.Call) []MirrorLag {
 	ctx, cancel := context.WithTimeout(ctx, detailTimeout)
 	defer cancel()
 	list, err := mirror.List(ctx, c.Gateway)
-	f, failed := errors.AsType[*client.Failure](err)
-	if failed && f.Transient || errors.Is(err, context.DeadlineExceeded) {
+	if client.FailureOf(err).Transient || errors.Is(err, context.DeadlineExceeded) {
 		c.Hint("any mirrors are left out, since their checkpoints can't be read: %v", err)
 	}
 	if err != nil || list.Mirrors == nil {

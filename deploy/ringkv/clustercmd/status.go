@@ -3,7 +3,6 @@ package clustercmd
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"net/url"
@@ -70,7 +69,7 @@ func status(ctx context.Context, c cli.Call) error {
 		bounded, cancel := context.WithTimeout(ctx, detailTimeout)
 		defer cancel()
 		_, err := rollouts.Print(bounded, c) // the status needs no token
-		if f, failed := errors.AsType[*client.Failure](err); failed && f.Transient {
+		if client.FailureOf(err).Transient {
 			c.Hint("any rollouts are left out, since they can't be read: %v", err)
 		}
 		if err := printLags(c, lags); err != nil {

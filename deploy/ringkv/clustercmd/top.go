@@ -95,7 +95,7 @@ func top(ctx context.Context, c cli.Call) error {
 
 func fetchTop(ctx context.Context, gateway *client.Client) (report topReport, raw json.RawMessage, err error) {
 	raw, err = gateway.FetchJSON(ctx, client.Request{Path: "/top"}, &report)
-	if f, failed := errors.AsType[*client.Failure](err); failed && f.Answer.Error == "not_found" {
+	if client.FailureOf(err).Name == "not_found" {
 		err = errors.New("this is a node, which has no top: name a gateway with -gateway")
 	}
 	return report, raw, err

@@ -2,7 +2,6 @@ package historycmd
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/url"
 	"time"
@@ -25,7 +24,7 @@ func explainEmptyHistory(ctx context.Context, c cli.Call, since record.Version, 
 		// The log has a line for each key that exists, or has existed within the retention.
 		line, err := client.FirstLine(openLog(ctx, c, record.Version{}, url.Values{}))
 		known := line != nil
-		if f, ok := errors.AsType[*client.Failure](err); ok && f.Answer.Error == "forbidden" {
+		if client.FailureOf(err).Name == "forbidden" {
 			known, err = true, nil // there are keys that this token can't read
 		}
 		if err != nil {

@@ -112,7 +112,7 @@ type erasable struct {
 
 func readErasable(ctx context.Context, c cli.Call) (e erasable, err error) {
 	e.current, err = keyspace.ReadRecord(ctx, c, c.Arg())
-	if f, failed := errors.AsType[*client.Failure](err); failed && f.Status == http.StatusNotImplemented {
+	if client.FailureOf(err).Status == http.StatusNotImplemented {
 		// That is also the status if this gateway can't serve the key's folder, but Consul's API then fails, too.
 		err := c.Gateway.CheckExists(ctx, c.Arg())
 		if err != nil && !errors.Is(err, client.ErrNoKey) && client.IsConsulName(c.Arg()) {
@@ -152,7 +152,7 @@ func recheckErasure(ctx context.Context, c cli.Call, shown erasable) error {
 func requestErasure(ctx context.Context, c cli.Call) (last erasure.Progress, _ error) {
 	bar := output.Begin(ctx, output.Phase{Name: "looking for old values", Unit: "file"})
 	defer bar.Finish()
-	var failure client.Answer
+	var failure client.Problem
 	request := client.Request{Method: http.MethodPost, Path: erasure.Path, Key: c.Arg()}
 	err := c.Gateway.FetchLines(ctx, request, func(line []byte) error {
 		if last.Done { // only the error follows
@@ -165,15 +165,15 @@ func requestErasure(ctx context.Context, c cli.Call) (last erasure.Progress, _ e
 		showErasure(bar, last)
 		return nil
 	})
-	f, failed := errors.AsType[*client.Failure](err)
+	f := client.FailureOf(err)
 	switch {
 	case err == nil && last.Success:
 		return last, nil
 	case failure.Detail != "":
 		return last, errors.New("the erasure is incomplete: " + output.Line(failure.Detail))
-	case failed && f.Status == http.StatusNotFound:
+	case f.Status == http.StatusNotFound:
 		return last, errors.New("nothing was erased: this is a node, or a proxy doesn't pass /erase/: name a gateway with -gateway")
-	case failed && f.Status/100 == 4:
+	case f.Status/100 == 4:
 		return last, fmt.Errorf("nothing was erased: %w", err)
 	case err == nil:
 		err = client.ErrUnreadable

@@ -109,8 +109,8 @@ func hasNoLog(err error) bool {
 	if _, isTooOld := errors.AsType[*keyspace.TooOldError](err); isTooOld {
 		return true
 	}
-	f, failed := errors.AsType[*client.Failure](err)
-	return failed && slices.Contains([]int{http.StatusGone, http.StatusForbidden, http.StatusNotImplemented,
+	f := client.FailureOf(err)
+	return slices.Contains([]int{http.StatusGone, http.StatusForbidden, http.StatusNotImplemented,
 		http.StatusRequestURITooLong}, f.Status)
 }
 

@@ -84,14 +84,14 @@ func (r moveResult) reportMissed(console *output.Console, folder string) error {
 
 // explainFailedMove says where a folder is after the request for its move has failed in a phase.
 func explainFailedMove(err error, folder, phase string) error {
-	switch f, failed := errors.AsType[*client.Failure](err); {
+	switch f := client.FailureOf(err); {
 	case phase == phaseVerify:
 		return fmt.Errorf("%s has moved to ringkv, but the search for keys that were written directly in Consul was "+
 			"interrupted: %w. %s", folder, err, afterFailedVerification)
 	case phase == phaseCleanup:
 		return fmt.Errorf("%s has moved to Consul, but the deletion of its old copies in ringkv was interrupted: %w. "+
 			"Run ringkv release again", folder, err)
-	case failed && f.NoEffect:
+	case f.NoEffect:
 		return fmt.Errorf("%s was not moved: %w", folder, err)
 	}
 	return fmt.Errorf("%w. ringkv folders shows where %s is now", err, folder)

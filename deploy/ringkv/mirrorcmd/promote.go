@@ -217,7 +217,7 @@ func tokenAdvice(folder string) string {
 }
 
 func withTokenAdvice(err error, folder string) error {
-	if f, failed := errors.AsType[*client.Failure](err); failed && f.Answer.Error == "forbidden" {
+	if client.FailureOf(err).Name == "forbidden" {
 		return fmt.Errorf("%w. %s", err, tokenAdvice(folder))
 	}
 	return err

@@ -156,6 +156,5 @@ func explainList(ctx context.Context, c cli.Call, printed int, filtered, sawFold
 // API doesn't tell a client without a token that its list was filtered, but /export refuses it.
 func mayHideKeys(ctx context.Context, c cli.Call) bool {
 	_, err := keyspace.FirstExported(ctx, c)
-	f, ok := errors.AsType[*client.Failure](err)
-	return ok && f.Answer.Error == "forbidden"
+	return client.FailureOf(err).Name == "forbidden"
 }

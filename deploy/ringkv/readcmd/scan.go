@@ -30,8 +30,7 @@ func scan(ctx context.Context, c cli.Call, bar *output.Progress, do func(record.
 	}
 	err := e.Run(ctx, keyspace.ExportPath(c))
 	// An export has all keys or none. A list is slower, but leaves out those that the token can't read.
-	f, failed := errors.AsType[*client.Failure](err)
-	isPartial := failed && f.Answer.Error == "forbidden" && e.Keys == 0 && c.At.IsZero() // lists have no past
+	isPartial := client.FailureOf(err).Name == "forbidden" && e.Keys == 0 && c.At.IsZero() // lists have no past
 	if isPartial {
 		l := client.EntryLister{Gateway: c.Gateway, Prefix: c.Arg(), Recursive: true, Values: true}
 		err = l.Each(ctx, func(k client.Entry) error {

@@ -61,7 +61,7 @@ func runWatch(ctx context.Context, c cli.Call) error {
 	if ctx.Err() != nil || errors.Is(err, syscall.EPIPE) {
 		return nil
 	}
-	if f, ok := errors.AsType[*client.Failure](err); ok && f.Answer.Error == "forbidden" && f.Needs == "" {
+	if f := client.FailureOf(err); f.Name == "forbidden" && f.Needs == "" {
 		return fmt.Errorf("%w. Set CONSUL_HTTP_TOKEN to a valid token with key:read on %s", err,
 			output.Printable(cmp.Or(c.Arg(), "all keys")))
 	}

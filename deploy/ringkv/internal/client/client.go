@@ -116,7 +116,7 @@ func Decode(text []byte, into any) error {
 
 // Truncated returns the error for a response body that ended early. A retry may succeed.
 func Truncated(err error) error {
-	return &Failure{Answer: Answer{Detail: "the response breaks off: " + err.Error()}, Transient: true}
+	return &Failure{Problem: Problem{Detail: "the response breaks off: " + err.Error()}, Transient: true}
 }
 
 // FetchJSON decodes the body of a response, and also returns it as it came.
@@ -186,7 +186,7 @@ func EachLine(resp *http.Response, do func(line []byte) error) error {
 		case string(line) == "\n":
 			continue
 		case isErrorLine(resp, line):
-			return failureOfLine(line)
+			return decodeErrorLine(line)
 		}
 		if err := do(line); err != nil {
 			return err

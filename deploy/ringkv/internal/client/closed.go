@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
 	"net/http"
 
 	"ringkv/gateway/formats/rebuild"
@@ -18,12 +17,11 @@ func (c *Client) HasFoundClosed() bool { return c.foundClosed.Load() }
 
 // Open lets clients into a closed cluster.
 func (c *Client) Open(ctx context.Context) error {
-	return c.Call(ctx, Request{Method: http.MethodPost, Path: rebuild.OpenPath}, new(Answer))
+	return c.Call(ctx, Request{Method: http.MethodPost, Path: rebuild.OpenPath}, new(struct{}))
 }
 
 // WaitsForRestore reports whether a request has failed because its keys aren't restored yet. That takes an operator, so only
 // commands that run for good retry it.
 func WaitsForRestore(err error) bool {
-	f, failed := errors.AsType[*Failure](err)
-	return failed && f.waitsForRestore
+	return FailureOf(err).waitsForRestore
 }

@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"net/http"
 	"net/url"
 
@@ -29,7 +28,7 @@ func (c *Client) CheckHistory(ctx context.Context, since record.Version, need ca
 	}
 	var response struct{ Shortfall string }
 	err = c.Call(ctx, request, &response)
-	if f, failed := errors.AsType[*Failure](err); failed && f.Status/100 == 4 && !f.Transient {
+	if f := FailureOf(err); f.Status/100 == 4 && !f.Transient {
 		return "", nil
 	}
 	return output.Line(response.Shortfall), err

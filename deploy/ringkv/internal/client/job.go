@@ -37,10 +37,8 @@ func readJobLines(resp *http.Response, report func(JobProgress)) (result []byte,
 	mayHaveEffect := false
 	err := EachLine(resp, func(text []byte) error {
 		var line struct {
-			Progress               *JobProgress
-			Error, Detail, Outcome string
-			Status                 int
-			Retryable              bool
+			Progress *JobProgress
+			errorLine
 		}
 		switch err := Decode(text, &line); {
 		case err != nil:
@@ -50,11 +48,11 @@ func readJobLines(resp *http.Response, report func(JobProgress)) (result []byte,
 		case line.Progress != nil:
 			mayHaveEffect = true
 			report(*line.Progress)
-		case line.Error != "":
+		case line.Name != "":
 			// A gateway that shuts down ends the stream with not_ready, whatever the job has done.
-			mayBeShutdown := line.Error == "not_ready" && mayHaveEffect
-			return &Failure{Answer: Answer{Error: line.Error, Detail: line.Detail, Outcome: line.Outcome},
-				Status: line.Status, Transient: line.Retryable, NoEffect: line.Outcome == "none" && !mayBeShutdown}
+			mayBeShutdown := line.Name == "not_ready" && mayHaveEffect
+			return &Failure{Problem: line.Problem, Status: line.Status, Transient: line.Retryable,
+				NoEffect: line.Outcome == "none" && !mayBeShutdown}
 		default:
 			result = text
 		}

@@ -23,14 +23,17 @@ func isErrorLine(resp *http.Response, line []byte) bool {
 	return bytes.HasPrefix(line, []byte(`{"success":false`)) && resp.Header.Get(keepAliveHeader) != ""
 }
 
-// failureOfLine returns the error of a line for which isErrorLine is true.
-func failureOfLine(line []byte) error {
-	var problem struct {
-		Answer
-		Status int
-	}
-	if err := Decode(line, &problem); err != nil {
+// An errorLine ends a stream, and has the status that the response would have had.
+type errorLine struct {
+	Problem
+	Status int
+}
+
+// decodeErrorLine returns the error of a line for which isErrorLine is true.
+func decodeErrorLine(text []byte) error {
+	var line errorLine
+	if err := Decode(text, &line); err != nil {
 		return err
 	}
-	return &Failure{Answer: problem.Answer, Status: problem.Status, NoEffect: true}
+	return &Failure{Problem: line.Problem, Status: line.Status, NoEffect: true}
 }

@@ -28,7 +28,7 @@ func TestAnErrorAfterKeepAlivesIsAFailure(t *testing.T) {
 		return nil
 	})
 	f, ok := errors.AsType[*Failure](err)
-	if !ok || f.Status != http.StatusForbidden || f.Answer.Error != "forbidden" || f.Transient {
+	if !ok || f.Status != http.StatusForbidden || f.Name != "forbidden" || f.Transient {
 		t.Errorf("got %#v, want a final 403", err)
 	}
 }

@@ -99,7 +99,7 @@ func (t observingTransport) CloseIdleConnections() { t.client.HTTP.CloseIdleConn
 
 // observe takes note of the headers of a response.
 func (c *Client) observe(resp *http.Response) {
-	// Otherwise it may be only a proxy: see failureOf.
+	// Otherwise it may be only a proxy: see explainResponse.
 	if resp.StatusCode < http.StatusBadGateway && resp.StatusCode != http.StatusNotFound && !isRedirect(resp) {
 		c.reached.Store(true)
 	}
@@ -127,11 +127,11 @@ func (c *Client) explain(ctx context.Context, r Request, err error) error {
 		return context.Cause(ctx)
 	case e.Response != nil && isRedirect(e.Response):
 		return &Failure{NoEffect: true,
-			Answer: Answer{Detail: c.hosts() + ": " + e.Detail + " with " + c.names.address()}}
+			Problem: Problem{Detail: c.hosts() + ": " + e.Detail + " with " + c.names.address()}}
 	case e.Response != nil:
-		return c.failureOf(r, e.Response)
+		return c.explainResponse(r, e)
 	case isNetwork:
 		return c.unreachable(network, e.Unknown)
 	}
-	return &Failure{Answer: Answer{Error: e.Name, Detail: e.Detail}, Transient: e.Retryable, NoEffect: !e.Unknown}
+	return &Failure{Problem: Problem{Name: e.Name, Detail: e.Detail}, Transient: e.Retryable, NoEffect: !e.Unknown}
 }

@@ -80,7 +80,7 @@ func (l *Lister) page(ctx context.Context, do func(name string) error) error {
 		query.Set("next_token", l.next)
 	}
 	resp, err := l.Gateway.Fetch(ctx, Request{Path: ConsulKV + prefix, Query: query})
-	if f, ok := errors.AsType[*Failure](err); ok && f.Missing {
+	if FailureOf(err).Missing {
 		l.next = ""
 		return nil
 	} else if err != nil {

@@ -3,7 +3,6 @@ package client
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"net/http"
@@ -52,8 +51,8 @@ func (c *Client) Send(ctx context.Context, s OneStep) (record.Version, error) {
 // has ended.
 func (c *Client) Check(ctx context.Context, s OneStep) ([]changeset.Conflict, error) {
 	_, err := c.RetryWrite(ctx, s.request(), new(changeset.Result))
-	if f, failed := errors.AsType[*Failure](err); failed && len(f.Changed) > 0 {
-		return f.Changed, nil
+	if conflicts := Conflicts(err); len(conflicts) > 0 {
+		return conflicts, nil
 	}
 	return nil, explainRefusal(err)
 }
@@ -82,10 +81,7 @@ func (c *Client) Complete(ctx context.Context, s OneStep) (Outcome, error) {
 	var result changeset.Result
 	uncertain, err := c.RetryWrite(ctx, s.request(), &result)
 	uncertain = uncertain || s.InDoubt
-	var conflicts []changeset.Conflict
-	if f, ok := errors.AsType[*Failure](err); ok {
-		conflicts = f.Changed
-	}
+	conflicts := Conflicts(err)
 	switch version, done := s.isDone(conflicts); {
 	case err == nil:
 		return Outcome{Version: result.Version}, nil
@@ -134,7 +130,7 @@ func (s OneStep) hasUntouchedKey(conflicts []changeset.Conflict) bool {
 
 // explainRefusal puts the key that a Failure is about before its message.
 func explainRefusal(err error) error {
-	if f, ok := errors.AsType[*Failure](err); ok && f.Key != "" {
+	if f := FailureOf(err); f.Key != "" {
 		return fmt.Errorf("%s: %w", output.Printable(f.Key), err)
 	}
 	return err

@@ -57,11 +57,11 @@ func TestOnlyAnOldGatewayIsRejected(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			c, checks, writes := releasedGateway(t, func() string { return tt.status })
-			if _, err := c.FetchJSON(t.Context(), Request{Path: "/kv/", Key: "a"}, new(Answer)); err != nil || checks.Load() > 0 {
+			if _, err := c.FetchJSON(t.Context(), Request{Path: "/kv/", Key: "a"}, new(struct{})); err != nil || checks.Load() > 0 {
 				t.Fatalf("a read ends with %v after %d checks, want neither", err, checks.Load())
 			}
 			for range 5 {
-				_, err := c.FetchJSON(t.Context(), aWrite, new(Answer))
+				_, err := c.FetchJSON(t.Context(), aWrite, new(struct{}))
 				if (err != nil) != (tt.rejected != "") {
 					t.Fatalf("a write ends with %v", err)
 				}
@@ -92,7 +92,7 @@ func TestAGatewayThatWasDownIsCheckedLater(t *testing.T) {
 		}
 	}
 	isUp.Store(true)
-	if _, err := c.FetchJSON(t.Context(), aWrite, new(Answer)); err == nil || writes.Load() > 0 {
+	if _, err := c.FetchJSON(t.Context(), aWrite, new(struct{})); err == nil || writes.Load() > 0 {
 		t.Errorf("the gateway has got %d writes (%v), want a rejection", writes.Load(), err)
 	}
 }

@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"net/http"
 
 	"ringkv/gateway/formats/capacity"
@@ -19,9 +18,9 @@ func (c *Client) CheckRoom(ctx context.Context, need capacity.Need) error {
 	c.fits.Store(false)
 	body, _ := json.Marshal(need) // never fails for this type
 	err := c.Call(ctx, Request{Method: http.MethodPost, Path: "/room", Body: body,
-		Header: http.Header{"Content-Type": {"application/json"}}}, new(Answer))
+		Header: http.Header{"Content-Type": {"application/json"}}}, new(struct{}))
 	c.fits.Store(err == nil)
-	if f, failed := errors.AsType[*Failure](err); failed && f.Status/100 == 4 && !f.Transient {
+	if f := FailureOf(err); f.Status/100 == 4 && !f.Transient {
 		return nil
 	}
 	return err
@@ -43,8 +42,7 @@ func (c *Client) PauseBulk() (resume func()) {
 
 // IsFull reports whether a gateway has refused new keys for lack of room.
 func IsFull(err error) bool {
-	f, failed := errors.AsType[*Failure](err)
-	return failed && f.Status == http.StatusInsufficientStorage
+	return FailureOf(err).Status == http.StatusInsufficientStorage
 }
 
 // awaitRoom calls write, and repeats that while full nodes refuse a job that fits.

@@ -32,7 +32,7 @@ type WatchLine struct {
 func (c *Client) Watch(ctx context.Context, name string, do func(batch []WatchLine) error) error {
 	reported := ""
 	shouldRetry := func(f *Failure) bool {
-		if f.Answer.Error == "forbidden" && c.ReloadToken() {
+		if f.Name == "forbidden" && c.ReloadToken() {
 			f.Transient, f.Detail = true, api.HTTPTokenFileEnvName+" has a new token"
 		}
 		// A proxy answers with 502 to 504 while its gateway restarts.

@@ -3,7 +3,6 @@ package keyspace
 import (
 	"cmp"
 	"context"
-	"errors"
 	"net/http"
 	"strings"
 	"time"
@@ -122,7 +121,7 @@ func (ch Change) IsWithheld() bool { return ch.Was.Withheld || ch.Is.Withheld }
 
 // ExplainTooOld returns err, with a time that would work if the history doesn't reach back to the requested one.
 func ExplainTooOld(ctx context.Context, c cli.Call, err error) error {
-	if f, ok := errors.AsType[*client.Failure](err); ok && !f.Since.IsZero() {
+	if f := client.FailureOf(err); !f.Since.IsZero() {
 		return &TooOldError{f.Since, adoptedAt(ctx, c, f.Since), f.Partial}
 	}
 	return err

@@ -31,8 +31,7 @@ var errWithheld = errors.New(WithheldAdvice)
 
 // IsDropped reports whether a read has failed because the nodes have dropped the value.
 func IsDropped(err error) bool {
-	f, failed := errors.AsType[*client.Failure](err)
-	return errors.Is(err, errDropped) || failed && f.Answer.Error == "value_dropped"
+	return errors.Is(err, errDropped) || client.FailureOf(err).Name == "value_dropped"
 }
 
 // DroppedKeys are the keys of which a command has met a dropped value. It is safe for concurrent use.

@@ -19,8 +19,7 @@ func NeedsTransaction(c cli.Call, err error) bool {
 	if client.IsConsulName(c.Arg()) {
 		return false
 	}
-	f, failed := errors.AsType[*client.Failure](err)
-	return failed && f.Status == http.StatusNotImplemented
+	return client.FailureOf(err).Status == http.StatusNotImplemented
 }
 
 // transaction returns the request for some operations on the argument.
@@ -54,6 +53,5 @@ func DeleteByTransaction(ctx context.Context, c cli.Call) error {
 }
 
 func isRolledBack(err error) bool {
-	f, failed := errors.AsType[*client.Failure](err)
-	return failed && f.Status == http.StatusConflict
+	return client.FailureOf(err).Status == http.StatusConflict
 }

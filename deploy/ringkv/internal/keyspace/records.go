@@ -123,7 +123,7 @@ func ReadBody(body io.Reader) ([]byte, error) {
 // ReadOwnKey returns the value of one of ringkv's own keys. It is zero if the key has none, or one that isn't a T.
 func ReadOwnKey[T any](ctx context.Context, gateway *client.Client, key string) (value T, err error) {
 	err = gateway.Call(ctx, client.Request{Path: "/kv/" + key, Query: url.Values{"raw": {""}}}, &value)
-	if f, failed := errors.AsType[*client.Failure](err); failed && f.Missing || errors.Is(err, client.ErrUnreadable) {
+	if client.FailureOf(err).Missing || errors.Is(err, client.ErrUnreadable) {
 		return *new(T), nil
 	}
 	return value, err

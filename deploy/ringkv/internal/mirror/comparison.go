@@ -165,8 +165,8 @@ func (r *run) compareRange(ctx context.Context, digest checkpoint.Digest, read t
 
 // isRejection reports whether a gateway, or a proxy before it, doesn't take a request of this kind.
 func isRejection(err error) bool {
-	f, isFailure := errors.AsType[*client.Failure](err)
-	return isFailure && (f.Status/100 == 4 || f.Status == http.StatusNotImplemented)
+	f := client.FailureOf(err)
+	return (f.Status/100 == 4 || f.Status == http.StatusNotImplemented)
 }
 
 func (r *run) sumInTarget(ctx context.Context, digest checkpoint.Digest) (sum checkpoint.Sum, _ error) {

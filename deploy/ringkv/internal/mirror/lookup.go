@@ -2,7 +2,6 @@ package mirror
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -118,7 +117,7 @@ func (r *run) readEntries(ctx context.Context, keys []string) (map[string]entry,
 		err = r.readTogether(ctx, keys, entries)
 	}
 	// A proxy may limit the routes or the length of a URL, and a gateway of 0.13 doesn't know the request.
-	if f, failed := errors.AsType[*client.Failure](err); failed && isRejection(err) && !f.Transient {
+	if isRejection(err) && !client.FailureOf(err).Transient {
 		r.readsSingly = true
 	}
 	if !isTogether || r.readsSingly {

@@ -166,11 +166,11 @@ func Run(ctx context.Context, o Options) error {
 
 // longestPause returns the limit of the backoff after a failure.
 func (r *run) longestPause(err error) time.Duration {
-	f, isFailure := errors.AsType[*client.Failure](err)
+	f := client.FailureOf(err)
 	switch {
 	case client.IsFull(err):
 		return maxBackoffIfFull
-	case isFailure && f.NoGateway && !r.Once:
+	case f.NoGateway && !r.Once:
 		return maxBackoffIfCut
 	}
 	return maxBackoff
@@ -302,7 +302,7 @@ func (r *run) mayRetry(err error) bool {
 // isProxysTrouble reports whether a response says that a proxy is overloaded, or lacks a healthy gateway.
 func (r *run) isProxysTrouble(f *client.Failure) bool {
 	switch {
-	case f.Answer.Error != "": // a gateway has answered
+	case f.Name != "": // a gateway has answered
 		return false
 	case f.Status == http.StatusNotFound: // before the first step, a wrong address is more likely
 		return f.FromProxy && r.at.Cluster != ""
@@ -328,13 +328,7 @@ func (r *run) withAdvice(err error) error {
 	return err
 }
 
-func hasStatus(err error, status int) bool {
-	f, isFailure := errors.AsType[*client.Failure](err)
-	return isFailure && f.Status == status
-}
-
 // isForbidden goes by the error's name, since the last line of a stream has no status.
 func isForbidden(err error) bool {
-	f, isFailure := errors.AsType[*client.Failure](err)
-	return isFailure && f.Answer.Error == "forbidden"
+	return client.FailureOf(err).Name == "forbidden"
 }

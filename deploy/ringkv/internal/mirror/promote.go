@@ -35,7 +35,7 @@ func Promote(ctx context.Context, target *client.Client, c checkpoint.Checkpoint
 			_, err := store(ctx, target, promoted, nil, nil)
 			return false, err
 		})
-		if len(conflictsOf(err)) == 0 {
+		if len(client.Conflicts(err)) == 0 {
 			return promoted, err
 		}
 		list, err := ListWithRetry(ctx, target)

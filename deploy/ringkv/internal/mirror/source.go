@@ -70,8 +70,8 @@ func (r *run) queryOf(request streamRequest) url.Values {
 // never change, so it may run beside the other methods.
 func (r *run) readSource(ctx context.Context, request streamRequest, to *queue) error {
 	err := r.readStream(ctx, request, to)
-	if hasStatus(err, http.StatusBadRequest) || hasStatus(err, http.StatusRequestURITooLong) ||
-		hasStatus(err, http.StatusRequestHeaderFieldsTooLarge) {
+	if status := client.FailureOf(err).Status; status == http.StatusBadRequest || status == http.StatusRequestURITooLong ||
+		status == http.StatusRequestHeaderFieldsTooLarge {
 		request.rejection = err
 		err = r.readStream(ctx, request, to)
 	}
@@ -140,7 +140,7 @@ func (s *splitter) addLine(text []byte) (*part, error) {
 	}
 	switch key := line.Key + string(line.KeyBase64); {
 	case line.Error != "":
-		return nil, &client.Failure{Answer: client.Answer{Error: line.Error, Detail: line.Detail}, Transient: line.Retryable}
+		return nil, &client.Failure{Problem: client.Problem{Name: line.Error, Detail: line.Detail}, Transient: line.Retryable}
 	case line.Filtered:
 		return nil, fmt.Errorf("the token can't read all keys of %s, and the others would look deleted, so the mirror "+
 			"stops. Set RINGKV_FROM_TOKEN to a token that can read them all", Name(s.From))

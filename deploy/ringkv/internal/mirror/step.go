@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
 	"net/http"
@@ -155,7 +154,9 @@ func (r *run) countPart(changes []*change) int {
 	return countFitting(changes, r.cluster.MaxBytes/2)
 }
 
-func isTooLarge(err error) bool { return hasStatus(err, http.StatusRequestEntityTooLarge) }
+func isTooLarge(err error) bool {
+	return client.FailureOf(err).Status == http.StatusRequestEntityTooLarge
+}
 
 // countFitting returns how many of the changes go into a step of maxBytes. The first one always does.
 func countFitting(changes []*change, maxBytes int) int {
@@ -227,7 +228,7 @@ func (r *run) step(ctx context.Context, changes []*change, next checkpoint.Check
 			stored.RecentKeys = 0
 		}
 		version, err := store(ctx, r.Target, stored, request(changes), header)
-		if conflicts := conflictsOf(err); len(conflicts) > 0 {
+		if conflicts := client.Conflicts(err); len(conflicts) > 0 {
 			if tombstoneChecks < maxTombstoneChecks {
 				var until record.Version
 				if conflicts, until = r.withoutHarmlessTombstones(ctx, conflicts); !until.IsZero() {
@@ -317,12 +318,4 @@ func store(ctx context.Context, target *client.Client, next checkpoint.Checkpoin
 	}
 	changes = append(changes, changeset.Change{Key: checkpoint.Key(next.Folder), Version: next.Version, Value: value})
 	return target.Send(ctx, client.OneStep{Path: "/mirrors/" + next.Folder, Header: header, Changes: changes})
-}
-
-// conflictsOf returns the keys for whose versions the target has refused a step.
-func conflictsOf(err error) []changeset.Conflict {
-	if f, isFailure := errors.AsType[*client.Failure](err); isFailure {
-		return f.Changed
-	}
-	return nil
 }

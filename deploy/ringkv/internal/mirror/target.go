@@ -136,7 +136,7 @@ func (r *run) verify(ctx context.Context, c checkpoint.Checkpoint) (checkpoint.C
 			c.Verified, r.lastVerified, r.unverifiedKeys = verified, time.Now(), 0
 			return c, nil
 		}
-		if f, failed := errors.AsType[*client.Failure](err); failed && f.Transient && time.Since(r.lastVerified) < maxUnchecked {
+		if client.FailureOf(err).Transient && time.Since(r.lastVerified) < maxUnchecked {
 			return c, nil
 		}
 	}

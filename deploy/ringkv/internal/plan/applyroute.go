@@ -2,7 +2,6 @@ package plan
 
 import (
 	"context"
-	"errors"
 	"net/http"
 	"slices"
 
@@ -52,7 +51,7 @@ func (p applyRoute) try(ctx context.Context, atomic bool) error {
 		}
 		_, err := p.Gateway.DryRun(ctx, trial)
 		trial.Changes, size = nil, 0
-		if f, failed := errors.AsType[*client.Failure](err); failed && f.Status == http.StatusForbidden && p.DryRun {
+		if client.FailureOf(err).Status == http.StatusForbidden && p.DryRun {
 			return nil // CI may only read
 		}
 		return err
@@ -79,8 +78,7 @@ func (p applyRoute) try(ctx context.Context, atomic bool) error {
 }
 
 func isTooLarge(err error) bool {
-	f, failed := errors.AsType[*client.Failure](err)
-	return failed && f.Status == http.StatusRequestEntityTooLarge
+	return client.FailureOf(err).Status == http.StatusRequestEntityTooLarge
 }
 
 // writeKey implements route. Each request names one key, since the gateway needs a transaction for two, which stores

@@ -63,7 +63,7 @@ func (p *Plan) tryFolderDeletion() (obstacle, err error) {
 		return nil, p.deletion.rejection
 	case f.Status == http.StatusForbidden && p.DryRun: // CI may only read
 		return nil, nil
-	case f.Status == http.StatusBadRequest && f.Answer.Error == "bad_request":
+	case f.Status == http.StatusBadRequest && f.Name == "bad_request":
 		return errors.New("the gateway is too old to delete a folder at once"), nil
 	default:
 		return fmt.Errorf("the gateway can't delete the folder at once: %w", f), nil

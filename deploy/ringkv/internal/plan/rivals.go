@@ -2,7 +2,6 @@ package plan
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -34,7 +33,7 @@ func (p *Plan) FindRivals(ctx context.Context, prefix string, isAbout func(key s
 	ctx, cancel := context.WithTimeout(ctx, rivalsTimeout)
 	defer cancel()
 	all, err := RolloutsAround(ctx, p.Gateway, prefix)
-	if f, failed := errors.AsType[*client.Failure](err); failed && f.Transient {
+	if client.FailureOf(err).Transient {
 		p.rivalsErr = fmt.Errorf("nothing is to change, but a rollout may be running: %w", err)
 	}
 	p.rivals = slices.DeleteFunc(all, func(s rollout.Status) bool {
