@@ -151,11 +151,13 @@ func keyNames(ctx context.Context, connect func() (*client.Client, error), prefi
 		return nil, err
 	}
 	l := client.Lister{Gateway: gateway, Prefix: prefix, PageSize: maxCompletions + 1}
-	err = l.Each(ctx, func(name string) error {
-		if names = append(names, name); len(names) > maxCompletions {
-			return errors.New("too many keys match")
+	for name, err := range l.All(ctx) {
+		if err != nil {
+			return names, err
 		}
-		return nil
-	})
-	return names, err
+		if names = append(names, name); len(names) > maxCompletions {
+			return names, errors.New("too many keys match")
+		}
+	}
+	return names, nil
 }

@@ -20,7 +20,6 @@ import (
 	"ringkv/deploy/ringkv/internal/client"
 	"ringkv/deploy/ringkv/internal/keyspace"
 	"ringkv/deploy/ringkv/internal/output"
-	"ringkv/gateway/formats/keyfile"
 	"ringkv/gateway/program/settings"
 	"ringkv/hashring/base/poll"
 	"ringkv/hashring/protocol/asof"
@@ -126,9 +125,9 @@ type backupRun struct {
 
 	isFirst      bool // the cluster knows of no backup, as after it was lost and founded again
 	note         backupNote
-	draft        *backups.Draft // of the last attempt; closed
-	remarks      exportRemarks
-	notOneMoment string // why the keys are not of one moment; empty if they are
+	draft        *backups.Draft  // of the last attempt; closed
+	ephemeral    output.SomeKeys // were left out, since they end with their sessions
+	notOneMoment string          // why the keys are not of one moment; empty if they are
 
 	changes       changesRun
 	isFromHistory bool           // all keys were read as of the backup's time
@@ -173,8 +172,8 @@ func (b *backupRun) run(ctx context.Context) error {
 		b.Hint("the earlier backup %s has a later timestamp than this one, so the cluster's clock is or was wrong. "+
 			"restore PLACE takes the latest name", output.Printable(last.Name))
 	}
-	if b.remarks.ephemeral.N > 0 {
-		b.Inform("left out keys that are deleted when their session ends: %s", b.remarks.ephemeral)
+	if b.ephemeral.N > 0 {
+		b.Inform("left out keys that are deleted when their session ends: %s", b.ephemeral)
 	}
 	remarkOnChanges(b.Console, b.changes.saved)
 	if err := b.printResult(); err != nil {
@@ -271,7 +270,7 @@ func (b *backupRun) save(ctx context.Context) error {
 	b.Gateway.ForgetLeftOut()
 	var before, after keyspace.OwnerTable
 	if before, err = keyspace.ReadOwnerTable(ctx, b.Gateway); err == nil {
-		b.remarks = exportRemarks{}
+		b.ephemeral = output.SomeKeys{}
 		err = b.export(ctx, draft, before)
 	}
 	if err == nil {
@@ -319,13 +318,7 @@ func (b *backupRun) cutAfter(ctx context.Context, previous time.Time, table keys
 // export adds the keys as of one moment, which it notes. Where those can't be had, it takes the present
 // ones. Either way they have all writes that were acknowledged before.
 func (b *backupRun) export(ctx context.Context, draft *backups.Draft, table keyspace.OwnerTable) error {
-	e := keyspace.Exporter{Gateway: b.Gateway, Bar: output.BeginReading(ctx, "", nil),
-		Write: func(line []byte, holder keyfile.Holder) error {
-			if b.remarks.addLine(line, holder); holder.EndsWithSession { // restored without it, the key would stay for ever
-				return nil
-			}
-			return draft.Add(line)
-		}}
+	e := client.Export{Gateway: b.Gateway, Bar: output.BeginReading(ctx, "", nil)}
 	defer e.Bar.Finish()
 	b.Gateway.SetHeaderTimeout(authorizeTimeout)
 	defer b.Gateway.SetHeaderTimeout(client.IdleTimeout)
@@ -350,16 +343,28 @@ func (b *backupRun) export(ctx context.Context, draft *backups.Draft, table keys
 		return err
 	}
 	poll.Pause(ctx, time.Second) // so that the next backup gets another name
-	e.Future = ""
-	return e.Run(ctx, "/export")
+	e.At, e.Future = "", ""
+	return b.addRest(ctx, &e)
+}
+
+// addRest adds the remaining keys of an export to the draft.
+func (b *backupRun) addRest(ctx context.Context, e *client.Export) error {
+	return client.ForEach(e.Lines(ctx), func(line client.ExportLine) error {
+		if line.EndsWithSession { // restored without it, the key would stay for ever
+			b.ephemeral.Add(1, keyOf(line))
+			return nil
+		}
+		return b.draft.Add(line.Text)
+	})
 }
 
 // exportCut exports the keys of a cut, and finds out whether they are of one moment.
-func (b *backupRun) exportCut(ctx context.Context, e *keyspace.Exporter, cut asof.Cut) error {
+func (b *backupRun) exportCut(ctx context.Context, e *client.Export, cut asof.Cut) error {
 	if !cut.Future.IsZero() {
 		e.Future = cut.Future.String()
 	}
-	if err := e.Run(ctx, "/at/"+cut.Time.Format(time.RFC3339)+"/export"); err != nil || e.Future == "" {
+	e.At = cut.Time.Format(time.RFC3339)
+	if err := b.addRest(ctx, e); err != nil || e.Future == "" {
 		return err
 	}
 	after, err := b.cut(ctx, url.Values{"future": {e.Future}})

@@ -34,7 +34,7 @@ func exportData(ctx context.Context, c cli.Call, dirs []string, incomplete bool)
 	var line []byte
 	table := storedTable(c.Console, cluster)
 	owners := table.Owners()
-	var remarks exportRemarks
+	var ephemeral output.SomeKeys
 	var oldCopies, doubtful output.SomeKeys // of keys in Consul: those that are left out, and those that are exported
 	damaged, err := cluster.Each(c.Arg(), func(rec record.Record) error {
 		switch in := owners.Of(rec.Key).In; {
@@ -42,7 +42,7 @@ func exportData(ctx context.Context, c cli.Call, dirs []string, incomplete bool)
 			doubtful.Add(1, rec.Key)
 		case in == "" || in == keyspace.InRingkv:
 			if rec.EndsWithSession() {
-				remarks.ephemeral.Add(1, rec.Key)
+				ephemeral.Add(1, rec.Key)
 			}
 		case in == keyspace.InConsul && !incomplete && table.IsEnforced(rec.Key):
 			oldCopies.Add(1, rec.Key)
@@ -70,7 +70,7 @@ func exportData(ctx context.Context, c cli.Call, dirs []string, incomplete bool)
 			"comma before it", c.Arg())
 	}
 	bar.Finish()
-	remarks.print(c.Console)
+	warnOfEphemeral(c, ephemeral)
 	if doubtful.N > 0 {
 		c.Hint("this includes ringkv's copies of keys that are, or may be, Consul's: %s. Those values may be old", doubtful)
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"ringkv/deploy/ringkv/internal/cli"
+	"ringkv/deploy/ringkv/internal/client"
 	"ringkv/deploy/ringkv/internal/keyspace"
 	"ringkv/deploy/ringkv/internal/output"
 	"ringkv/gateway/formats/keyfile"
@@ -69,17 +70,31 @@ earlier releases, and needs no gateway.`,
 
 func export(ctx context.Context, c cli.Call) error {
 	out := keyspace.ExportWriter{Out: c.Out}
-	var remarks exportRemarks
-	e := keyspace.Exporter{Gateway: c.Gateway, Prefix: c.Arg(), Bar: output.BeginReading(ctx, c.Arg(), c.Out),
-		Write: func(line []byte, holder keyfile.Holder) error {
-			remarks.addLine(line, holder)
-			return out.WriteLine(line)
-		}}
-	err := e.Run(ctx, "/export")
+	var ephemeral output.SomeKeys
+	e := client.Export{Gateway: c.Gateway, Prefix: c.Arg(), Bar: output.BeginReading(ctx, c.Arg(), c.Out)}
+	err := client.ForEach(e.Lines(ctx), func(line client.ExportLine) error {
+		if line.EndsWithSession {
+			ephemeral.Add(1, keyOf(line))
+		}
+		return out.WriteLine(line.Text)
+	})
 	if err = c.ExplainEmptyList(e.Keys, err); err != nil && e.Keys > 0 {
 		err = fmt.Errorf("keys are missing behind the first %d, so export them again: %w", e.Keys, err)
 	}
 	e.Bar.Finish()
-	remarks.print(c.Console)
+	warnOfEphemeral(c, ephemeral)
 	return out.Finish(err)
+}
+
+func keyOf(line client.ExportLine) string {
+	rec, _ := keyfile.ParseLine(line.Text) // without its name, the key still counts
+	return rec.Key
+}
+
+// warnOfEphemeral names the exported keys that have to end with their sessions.
+func warnOfEphemeral(c cli.Call, keys output.SomeKeys) {
+	if keys.N > 0 {
+		c.Hint("these keys are deleted when their session ends, and an import would make them permanent: %s. ringkv "+
+			"backup leaves such keys out", keys)
+	}
 }

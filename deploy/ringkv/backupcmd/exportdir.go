@@ -8,7 +8,7 @@ import (
 
 	"ringkv/deploy/ringkv/internal/checkout"
 	"ringkv/deploy/ringkv/internal/cli"
-	"ringkv/deploy/ringkv/internal/keyspace"
+	"ringkv/deploy/ringkv/internal/client"
 	"ringkv/deploy/ringkv/internal/output"
 	"ringkv/gateway/program/settings"
 	"ringkv/hashring/protocol/record"
@@ -30,7 +30,7 @@ func exportDir(ctx context.Context, c cli.Call, dir string) error {
 		return err
 	}
 	defer e.writer.Close()
-	err = keyspace.EachRecord(ctx, c, folder, e.add)
+	err = client.ForEach(c.Gateway.Records(ctx, folder), e.add)
 	e.warn()
 	if err := c.ExplainEmptyList(e.keys, err); err != nil {
 		return e.discard(err, dir)

@@ -6,7 +6,6 @@ import (
 
 	"ringkv/deploy/ringkv/internal/backups"
 	"ringkv/deploy/ringkv/internal/client"
-	"ringkv/deploy/ringkv/internal/keyspace"
 	"ringkv/deploy/ringkv/internal/plan"
 	"ringkv/gateway/formats/keyfile"
 	"ringkv/hashring/protocol/record"
@@ -193,7 +192,7 @@ func (p *restorePlan) addImportsToUndo(ctx context.Context) {
 func (p *restorePlan) hasMark(ctx context.Context, key string, run record.Run) bool {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), plan.UndoLookupTimeout)
 	defer cancel()
-	now, err := keyspace.ReadRecord(ctx, p.Call, key)
+	now, err := p.Gateway.ReadRecord(ctx, key)
 	return err == nil && now.Exists() && run.Made(now.Known())
 }
 

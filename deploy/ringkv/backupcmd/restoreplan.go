@@ -180,9 +180,9 @@ func (p *restorePlan) listSteps(ctx context.Context, add func(*plan.Step) error)
 // eachPresent calls do with each selected key of the cluster.
 func (p *restorePlan) eachPresent(ctx context.Context, do func(record.Record) error) error {
 	if only := p.run.only; only == "" || only == cli.AsFolder(only) {
-		return keyspace.EachRecord(ctx, p.Call, only, do)
+		return client.ForEach(p.Gateway.Records(ctx, only), do)
 	}
-	now, err := keyspace.ReadRecord(ctx, p.Call, p.run.only)
+	now, err := p.Gateway.ReadRecord(ctx, p.run.only)
 	if err != nil || !now.Exists() {
 		return err
 	}

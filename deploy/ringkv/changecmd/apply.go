@@ -9,8 +9,8 @@ import (
 
 	"ringkv/deploy/ringkv/internal/checkout"
 	"ringkv/deploy/ringkv/internal/cli"
+	"ringkv/deploy/ringkv/internal/client"
 	"ringkv/deploy/ringkv/internal/guards"
-	"ringkv/deploy/ringkv/internal/keyspace"
 	"ringkv/deploy/ringkv/internal/output"
 	"ringkv/deploy/ringkv/internal/plan"
 	"ringkv/gateway/program/settings"
@@ -157,7 +157,7 @@ func (a *applyRun) propose(ctx context.Context, add func(guards.Proposal) error)
 		return files.Has(key) || a.scope.Delete && strings.HasPrefix(key, a.folder)
 	})
 	a.Rest = plan.NewRestOfFolder(a.folder, a.scope.Delete, a.MaxBytes)
-	if err := keyspace.EachRecord(ctx, a.Call, a.folder, func(now record.Record) error {
+	if err := client.ForEach(a.Gateway.Records(ctx, a.folder), func(now record.Record) error {
 		a.Rest.See(now, files.Has(now.Key))
 		return files.Compare(now, a.scope)
 	}); err != nil {

@@ -199,7 +199,7 @@ func (r *copyRun) proposeKey(ctx context.Context, add func(guards.Proposal) erro
 		}
 		return err
 	}
-	target, err := keyspace.ReadRecord(ctx, r.Call, r.to)
+	target, err := r.Gateway.ReadRecord(ctx, r.to)
 	if err != nil {
 		return err
 	}
@@ -259,7 +259,7 @@ func (r *copyRun) readTargets(ctx context.Context, do func(record.Record) error)
 		defer r.Gateway.ForgetLeftOut()
 	}
 	hash := sha256.New()
-	err := keyspace.EachRecord(ctx, r.Call, r.to, func(now record.Record) error {
+	err := client.ForEach(r.Gateway.Records(ctx, r.to), func(now record.Record) error {
 		hash.Write(fmt.Appendf(nil, "%q %v\n", now.Key, now.Known()))
 		return do(now)
 	})

@@ -9,16 +9,15 @@ import (
 
 	"ringkv/deploy/ringkv/internal/cli"
 	"ringkv/deploy/ringkv/internal/client"
-	"ringkv/deploy/ringkv/internal/keyspace"
 	"ringkv/deploy/ringkv/internal/output"
 	"ringkv/hashring/protocol/record"
 )
 
-// eachInFolder is EachRecord for a folder that the user has named, with or without its slash. It fails if that has no
+// eachInFolder calls do with the Records of a folder that the user has named, with or without its slash. It fails if that has no
 // keys.
 func eachInFolder(ctx context.Context, c cli.Call, name string, do func(record.Record) error) error {
 	found := 0
-	err := keyspace.EachRecord(ctx, c, cli.AsFolder(name), func(now record.Record) error {
+	err := client.ForEach(c.Gateway.Records(ctx, cli.AsFolder(name)), func(now record.Record) error {
 		found++
 		return do(now)
 	})
@@ -44,10 +43,11 @@ func mentionNamesake(ctx context.Context, c cli.Call) {
 // checkEmptied looks at a folder that a plan has emptied. New keys get a remark. It is an error if clients still see keys
 // that Consul has there.
 func checkEmptied(ctx context.Context, c cli.Call, folder string) error {
-	found := errors.New("found")
-	if keyspace.EachRecord(ctx, c, folder, func(record.Record) error { return found }) == found {
-		c.Hint("%s isn't empty: somebody has created keys there since the plan, and those stay", output.Printable(folder))
-		return nil
+	for _, err := range c.Gateway.Records(ctx, folder) {
+		if err == nil {
+			c.Hint("%s isn't empty: somebody has created keys there since the plan, and those stay", output.Printable(folder))
+			return nil
+		}
 	}
 	if c.Gateway.LeftOut() == "" {
 		return nil
@@ -62,26 +62,26 @@ func checkEmptied(ctx context.Context, c cli.Call, folder string) error {
 	return nil
 }
 
-// findInConsul returns the first key of a folder that matters and that EachRecord has left out because Consul has it, or "".
+// findInConsul returns the first key of a folder that matters and that an export has left out because Consul has it, or "".
 func findInConsul(ctx context.Context, c cli.Call, folder string, matters func(key string) bool) (string, error) {
 	if c.Gateway.LeftOut() == "" {
 		return "", nil
 	}
 	missed := map[string]bool{}
 	bothStores := client.Lister{Gateway: c.Gateway, Prefix: folder, Recursive: true, PageSize: 1000}
-	if err := bothStores.Each(ctx, func(key string) error {
+	for key, err := range bothStores.All(ctx) {
+		if err != nil {
+			return "", fmt.Errorf("can't tell whether Consul has keys in %s: %w", output.Printable(folder), err)
+		}
 		if matters(key) {
 			missed[key] = true
 		}
-		return nil
-	}); err != nil {
-		return "", fmt.Errorf("can't tell whether Consul has keys in %s: %w", output.Printable(folder), err)
 	}
-	if err := keyspace.EachRecord(ctx, c, folder, func(now record.Record) error {
+	for now, err := range c.Gateway.Records(ctx, folder) {
+		if err != nil {
+			return "", err
+		}
 		delete(missed, now.Key)
-		return nil
-	}); err != nil {
-		return "", err
 	}
 	for _, key := range slices.Sorted(maps.Keys(missed)) {
 		if err := c.Gateway.CheckExists(ctx, key); !errors.Is(err, client.ErrNoKey) { // it may have been deleted since the list

@@ -155,10 +155,10 @@ func (r *sidesRun) readFolders(ctx context.Context) error {
 	return err
 }
 
-// readFolder is EachRecord, but fails if Consul has a part of the folder, since those keys would look absent.
+// readFolder calls do with each key. It fails if Consul has a part of the folder, since those keys would look absent.
 func (r *sidesRun) readFolder(ctx context.Context, folder string, do func(record.Record) error) error {
 	r.Gateway.ForgetLeftOut()
-	if err := keyspace.EachRecord(ctx, r.Call, folder, do); err != nil {
+	if err := client.ForEach(r.Gateway.Records(ctx, folder), do); err != nil {
 		return fmt.Errorf("read %s: %w", output.Printable(folder), err)
 	}
 	if r.Gateway.LeftOut() != "" {

@@ -9,7 +9,6 @@ import (
 
 	"ringkv/deploy/ringkv/internal/cli"
 	"ringkv/deploy/ringkv/internal/client"
-	"ringkv/deploy/ringkv/internal/keyspace"
 	"ringkv/deploy/ringkv/internal/output"
 	"ringkv/gateway/program/settings"
 	"ringkv/hashring/protocol/erasure"
@@ -111,7 +110,7 @@ type erasable struct {
 }
 
 func readErasable(ctx context.Context, c cli.Call) (e erasable, err error) {
-	e.current, err = keyspace.ReadRecord(ctx, c, c.Arg())
+	e.current, err = c.Gateway.ReadRecord(ctx, c.Arg())
 	if client.FailureOf(err).Status == http.StatusNotImplemented {
 		// That is also the status if this gateway can't serve the key's folder, but Consul's API then fails, too.
 		err := c.Gateway.CheckExists(ctx, c.Arg())

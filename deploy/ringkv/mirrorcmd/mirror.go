@@ -11,7 +11,6 @@ import (
 	"ringkv/deploy/ringkv/internal/cli"
 	"ringkv/deploy/ringkv/internal/client"
 	"ringkv/deploy/ringkv/internal/guards"
-	"ringkv/deploy/ringkv/internal/keyspace"
 	"ringkv/deploy/ringkv/internal/mirror"
 	"ringkv/deploy/ringkv/internal/output"
 	"ringkv/deploy/ringkv/internal/plan"
@@ -92,8 +91,7 @@ func (f *mirrorFlags) run(ctx context.Context, c cli.Call) error {
 		return &settings.UsageError{Problem: err.Error()}
 	}
 	slices.Sort(f.exclude)
-	o := mirror.Options{Console: c.Console, Source: source, Target: c.Gateway, EachRecord: targetReader(c),
-		Exclude:   slices.Compact(f.exclude),
+	o := mirror.Options{Console: c.Console, Source: source, Target: c.Gateway, Exclude: slices.Compact(f.exclude),
 		MaxDelete: f.maxDelete, Once: f.once}
 	if !f.all {
 		o.From, o.Folder = c.Args[0], c.Args[len(c.Args)-1]
@@ -128,13 +126,6 @@ func (f *mirrorFlags) runReplace(ctx context.Context, c cli.Call, o mirror.Optio
 		return output.ExplainLostOutcome(c.PrintJSON(outcome))
 	}
 	return nil
-}
-
-// targetReader returns the reader of the target's keys.
-func targetReader(c cli.Call) mirror.RecordReader {
-	return func(ctx context.Context, prefix, after string, do func(record.Record) error) error {
-		return keyspace.EachRecordAfter(ctx, c, prefix, after, do)
-	}
 }
 
 // ConnectToSource returns a client of the gateway that -from names. There is no default.

@@ -194,7 +194,7 @@ const comparisonTimeout = 10 * time.Second
 func warnOfOtherWriters(ctx context.Context, c cli.Call, last checkpoint.Checkpoint) bool {
 	ctx, cancel := context.WithTimeout(ctx, comparisonTimeout)
 	defer cancel()
-	isIntact, err := mirror.IsIntact(ctx, c.Gateway, targetReader(c), last)
+	isIntact, err := mirror.IsIntact(ctx, c.Gateway, last)
 	advice := "ringkv log shows who has written there"
 	if err != nil {
 		c.Hint("%s wasn't checked for the writes of others (%v): %s", mirror.Name(last.Folder), err, advice)

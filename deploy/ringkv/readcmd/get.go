@@ -39,14 +39,16 @@ from history, -r prints the other keys, names those, and exits with 1.`,
 		at := cli.TimeFlag(flags, "at", "print the value as it was at")
 		return func(ctx context.Context, c cli.Call) error {
 			c.Gateway.ReadAsMachine()
-			if c.At = *at; !at.IsZero() {
+			if !at.IsZero() {
 				c.Inform("as of %s", cli.TimeWithZone(*at))
 			}
 			switch {
 			case *recursive:
-				return keyspace.ExplainTooOld(ctx, c, getFolder(ctx, c))
+				return keyspace.ExplainTooOld(ctx, c, getFolder(ctx, c, *at))
 			case !at.IsZero():
-				return keyspace.ExplainTooOld(ctx, c, cli.OnKey(getPast)(ctx, c))
+				return keyspace.ExplainTooOld(ctx, c, cli.OnKey(func(ctx context.Context, c cli.Call) error {
+					return getPast(ctx, c, *at)
+				})(ctx, c))
 			case c.JSON:
 				return cli.OnKey(getJSON)(ctx, c)
 			}
@@ -94,9 +96,9 @@ func getJSON(ctx context.Context, c cli.Call) error {
 	return c.PrintJSON(json.RawMessage(keyfile.AppendLine(nil, rec)))
 }
 
-// getPast prints what a key held at c.At.
-func getPast(ctx context.Context, c cli.Call) error {
-	rec, err := keyspace.ReadRecord(ctx, c, c.Arg())
+// getPast prints what a key held at a point in time.
+func getPast(ctx context.Context, c cli.Call, at record.Version) error {
+	rec, err := c.Gateway.ReadRecordAt(ctx, c.Arg(), at.String())
 	if err != nil {
 		return err
 	}
@@ -114,17 +116,17 @@ func getPast(ctx context.Context, c cli.Call) error {
 	return printValue(c, rec.Value)
 }
 
-func getFolder(ctx context.Context, c cli.Call) error {
+func getFolder(ctx context.Context, c cli.Call, at record.Version) error {
 	if c.FolderAdvice() != "" {
 		c.Args = []string{c.Arg() + "/"}
 	}
 	bar := output.BeginReading(ctx, c.Arg(), c.Out)
 	if c.JSON { // import takes these lines
 		out := keyspace.ExportWriter{Out: c.Out}
-		return out.Finish(scan(ctx, c, bar, func(rec record.Record) error { return out.WriteLine(keyfile.AppendLine(nil, rec)) }))
+		return out.Finish(scan(ctx, c, at, bar, func(rec record.Record) error { return out.WriteLine(keyfile.AppendLine(nil, rec)) }))
 	}
 	out, isTerminal := bufio.NewWriterSize(c.Out, 64<<10), output.IsTerminal(c.Out)
-	err := scan(ctx, c, bar, func(rec record.Record) error {
+	err := scan(ctx, c, at, bar, func(rec record.Record) error {
 		if isTerminal {
 			rec.Value = withoutUTF16(rec.Value)
 		}

@@ -112,7 +112,7 @@ func (s *search) run(ctx context.Context) error {
 	open, stop := output.UntilClosed(ctx, s.Out)
 	defer stop()
 	out, isTerminal := bufio.NewWriter(s.Out), output.IsTerminal(s.Out)
-	err := scan(open, s.Call, s.bar, func(rec record.Record) error {
+	err := scan(open, s.Call, record.Version{}, s.bar, func(rec record.Record) error {
 		if err := s.searchValue(rec, out, isTerminal); err != nil {
 			return err
 		}

@@ -57,7 +57,7 @@ func listNames(ctx context.Context, c cli.Call, recursive bool) error {
 	l := client.Lister{Gateway: c.Gateway, Prefix: c.Arg(), Recursive: recursive, PageSize: lsPageSize}
 	progress := output.BeginReading(ctx, c.Arg(), c.Out)
 	defer progress.Finish()
-	err := l.Each(ctx, func(name string) error {
+	err := client.ForEach(l.All(ctx), func(name string) error {
 		printed++
 		progress.Add(1)
 		sawFolder = sawFolder || name == c.Arg()+"/"
@@ -98,7 +98,7 @@ func listDetails(ctx context.Context, c cli.Call, recursive bool) (err error) {
 	if c.JSON {
 		progress := output.BeginReading(ctx, c.Arg(), c.Out)
 		defer progress.Finish()
-		err = l.Each(ctx, func(e client.Entry) error {
+		err = client.ForEach(l.All(ctx), func(e client.Entry) error {
 			progress.Add(1)
 			if printed++; e.IsFolder {
 				return c.PrintJSON(listedFolder{e.Key})
@@ -110,7 +110,7 @@ func listDetails(ctx context.Context, c cli.Call, recursive bool) (err error) {
 			func(add func(string) error) error {
 				progress := output.BeginReading(ctx, c.Arg(), nil)
 				defer progress.Finish()
-				return l.Each(ctx, func(e client.Entry) error {
+				return client.ForEach(l.All(ctx), func(e client.Entry) error {
 					progress.Add(1)
 					sawFolder = sawFolder || e.IsFolder && e.Key == c.Arg()+"/"
 					return add(describeEntry(e))

@@ -6,7 +6,6 @@ import (
 
 	"ringkv/deploy/ringkv/internal/client"
 	"ringkv/deploy/ringkv/internal/output"
-	"ringkv/hashring/protocol/record"
 )
 
 // A Call is one invocation of a command.
@@ -16,13 +15,12 @@ type Call struct {
 	Gateway       *client.Client
 	Args          []string
 	Out           io.Writer
-	JSON          bool           // print results with PrintJSON
-	Quiet         bool           // -q is set, and the summary isn't the result
-	Patch         bool           // -p is set
-	ExpectsNo     bool           // -exit-if-no is set
-	MayAsk        bool           // the command asks before it carries out a plan
-	TimeIsDefault bool           // the user has named no time, and the command has chosen one
-	At            record.Version // the point in time at which keys are read; zero for the present
+	JSON          bool // print results with PrintJSON
+	Quiet         bool // -q is set, and the summary isn't the result
+	Patch         bool // -p is set
+	ExpectsNo     bool // -exit-if-no is set
+	MayAsk        bool // the command asks before it carries out a plan
+	TimeIsDefault bool // the user has named no time, and the command has chosen one
 }
 
 func (c Call) Printer() output.Printer {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"iter"
 	"net/url"
 	"slices"
 	"strings"
@@ -38,24 +39,24 @@ type EntryLister struct {
 	Filtered bool // the gateway has left out keys that the token can't read
 }
 
-// Each calls do with each entry, in the order of their names. If it returns nil, the list was complete.
-func (l *EntryLister) Each(ctx context.Context, do func(Entry) error) error {
-	for after := before(l.Prefix); ; {
-		entries, next, err := l.page(ctx, after)
-		if err != nil {
-			return err
-		}
-		for _, e := range entries {
-			if strings.HasPrefix(e.Key, l.Prefix) {
-				if err := do(e); err != nil {
-					return err
-				}
-			} else if e.Key > l.Prefix {
-				return nil
+// All yields the entries in the order of their names.
+func (l *EntryLister) All(ctx context.Context) iter.Seq2[Entry, error] {
+	return func(yield func(Entry, error) bool) {
+		for after := before(l.Prefix); ; {
+			entries, next, err := l.page(ctx, after)
+			if err != nil {
+				yield(Entry{}, err)
+				return
 			}
-		}
-		if after = next; next == "" {
-			return nil
+			for _, e := range entries {
+				matches := strings.HasPrefix(e.Key, l.Prefix)
+				if (matches && !yield(e, nil)) || (!matches && e.Key > l.Prefix) {
+					return
+				}
+			}
+			if after = next; next == "" {
+				return
+			}
 		}
 	}
 }

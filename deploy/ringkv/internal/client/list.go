@@ -5,35 +5,66 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
+	"iter"
 	"net/url"
 	"strconv"
 	"strings"
 )
 
-// HasKeysBelow reports whether a folder has any key other than the one with its own name.
-func (c *Client) HasKeysBelow(ctx context.Context, folder string) (found bool, err error) {
-	l := Lister{Gateway: c, Prefix: folder, PageSize: 100}
-	err = l.Each(ctx, func(name string) error {
-		if found = name != folder; found {
-			return errStopListing
+// Every list of a folder is an iterator, which ends after its first error. Three routes serve them:
+//
+//	Export        whole records, all or none, without the keys that are in Consul
+//	EntryLister   the keys that the token may read, without those that are in Consul
+//	Lister        only names, including those that are in Consul
+
+// errStopListing ends a list early, without an error.
+var errStopListing = errors.New("no more keys are needed")
+
+// listOf returns the items that each passes to do, and then its error, if any.
+func listOf[T any](each func(do func(T) error) error) iter.Seq2[T, error] {
+	return func(yield func(T, error) bool) {
+		err := each(func(item T) error {
+			if !yield(item, nil) {
+				return errStopListing
+			}
+			return nil
+		})
+		if err != nil && !errors.Is(err, errStopListing) {
+			yield(*new(T), err)
 		}
-		return nil
-	})
-	return found, err
+	}
+}
+
+// ForEach calls do with each item of a list, and returns the first error of either.
+func ForEach[T any](list iter.Seq2[T, error], do func(T) error) error {
+	for item, err := range list {
+		if err != nil {
+			return err
+		}
+		if err := do(item); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// HasKeysBelow reports whether a folder has any key other than the one with its own name.
+func (c *Client) HasKeysBelow(ctx context.Context, folder string) (bool, error) {
+	for name, err := range (&Lister{Gateway: c, Prefix: folder, PageSize: 100}).All(ctx) {
+		if err != nil || name != folder {
+			return err == nil, err
+		}
+	}
+	return false, nil
 }
 
 // HasFolder is HasKeysBelow, but also counts an empty folder as Consul's UI makes it: a key with the folder's name.
-func (c *Client) HasFolder(ctx context.Context, folder string) (found bool, err error) {
-	l := Lister{Gateway: c, Prefix: folder, PageSize: 100}
-	err = l.Each(ctx, func(string) error {
-		found = true
-		return errStopListing
-	})
-	return found, err
+func (c *Client) HasFolder(ctx context.Context, folder string) (bool, error) {
+	for _, err := range (&Lister{Gateway: c, Prefix: folder, PageSize: 100}).All(ctx) {
+		return err == nil, err
+	}
+	return false, nil
 }
-
-// errStopListing ends a list early, without an error.
-var errStopListing = errors.New("no more names are needed")
 
 // A Lister streams the names that begin with a prefix, in constant memory. It is for one list.
 type Lister struct {
@@ -47,21 +78,20 @@ type Lister struct {
 	Filtered bool   // the gateway has left out keys that the token can't read
 }
 
-// Each calls do with each name, in order. If it returns nil, the list was complete, or do has
-// returned errStopListing.
-func (l *Lister) Each(ctx context.Context, do func(name string) error) error {
-	for {
-		err := l.Gateway.Retry(ctx, func() (bool, error) {
-			before := l.last
-			err := l.page(ctx, do)
-			return l.last != before, err
-		})
-		if errors.Is(err, errStopListing) {
-			return nil
-		} else if err != nil || l.next == "" {
-			return err
+// All yields the names in order.
+func (l *Lister) All(ctx context.Context) iter.Seq2[string, error] {
+	return listOf(func(do func(name string) error) error {
+		for {
+			err := l.Gateway.Retry(ctx, func() (bool, error) {
+				before := l.last
+				err := l.page(ctx, do)
+				return l.last != before, err
+			})
+			if err != nil || l.next == "" {
+				return err
+			}
 		}
-	}
+	})
 }
 
 // page passes on the names of one page. Consul, for keys that are kept there, sends all in one.

@@ -60,11 +60,7 @@ const LeaveAlone = "leave alone"
 
 // PlanEnv returns what a plan needs of the call.
 func PlanEnv(c cli.Call) plan.Env {
-	return plan.Env{Printer: c.Printer(), Patch: c.Patch, MayAsk: c.MayAsk, Gateway: c.Gateway,
-		ReadRecord: func(ctx context.Context, key string) (record.Record, error) { return keyspace.ReadRecord(ctx, c, key) },
-		EachRecord: func(ctx context.Context, prefix string, do func(record.Record) error) error {
-			return keyspace.EachRecord(ctx, c, prefix, do)
-		}}
+	return plan.Env{Printer: c.Printer(), Patch: c.Patch, MayAsk: c.MayAsk, Gateway: c.Gateway}
 }
 
 // A GuardedPlan is a plan whose steps are made from proposals.

@@ -23,15 +23,15 @@ const (
 		"on the key, or to a reader's token with key:write on " + record.BackupKey + ", but not on all of " + record.ReservedPrefix
 )
 
-// errDropped is for a value that /log/ has marked as dropped, and that so needs no request.
-var errDropped = errors.New(DroppedReason)
+// ErrDropped is for a value that /log/ has marked as dropped, and that so needs no request.
+var ErrDropped = errors.New(DroppedReason)
 
 // errWithheld is for a value that /log/ has marked as withheld.
 var errWithheld = errors.New(WithheldAdvice)
 
 // IsDropped reports whether a read has failed because the nodes have dropped the value.
 func IsDropped(err error) bool {
-	return errors.Is(err, errDropped) || client.FailureOf(err).Name == "value_dropped"
+	return errors.Is(err, ErrDropped) || client.FailureOf(err).Name == "value_dropped"
 }
 
 // DroppedKeys are the keys of which a command has met a dropped value. It is safe for concurrent use.

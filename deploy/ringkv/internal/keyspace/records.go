@@ -1,5 +1,5 @@
-// Package keyspace reads what several groups of commands need: present records, old values and the owners of folders. It
-// also shows how a value changes. Start reading at EachRecord, then Compare.
+// Package keyspace reads what several groups of commands need: the key that is their argument, old values and the owners
+// of folders. It also shows how a value changes. Start reading at ReadArgument, then Compare.
 package keyspace
 
 import (
@@ -14,73 +14,12 @@ import (
 	"ringkv/deploy/ringkv/internal/client"
 	"ringkv/deploy/ringkv/internal/input"
 	"ringkv/deploy/ringkv/internal/output"
-	"ringkv/gateway/formats/keyfile"
-	"ringkv/hashring/base/keyname"
 	"ringkv/hashring/protocol/record"
 )
 
-// This file reads the records from which plans are made: with their versions, metadata and holders.
-
-// EachRecord calls do with each key that has a prefix, in order.
-func EachRecord(ctx context.Context, c cli.Call, prefix string, do func(record.Record) error) error {
-	bar := output.BeginReading(ctx, prefix, nil)
-	defer bar.Finish()
-	return EachRecordAfter(ctx, c, prefix, "", func(rec record.Record) error {
-		bar.Add(1)
-		return do(rec)
-	})
-}
-
-// EachRecordAfter is EachRecord for the keys behind after. It shows no progress.
-func EachRecordAfter(ctx context.Context, c cli.Call, prefix, after string, do func(record.Record) error) error {
-	keys := Exporter{Gateway: c.Gateway, Prefix: prefix, after: after,
-		Write: func(line []byte, holder keyfile.Holder) error {
-			now, err := keyfile.ParseLine(line)
-			if err != nil {
-				return err
-			}
-			now.Lock = holder.Lock()
-			return do(now)
-		}}
-	return keys.Run(ctx, "/export")
-}
-
-// ExportPath returns the route that exports the keys as of c.At.
-func ExportPath(c cli.Call) string {
-	if c.At.IsZero() {
-		return "/export"
-	}
-	return "/at/" + c.At.String() + "/export"
-}
-
-// ReadRecord returns what a key holds, with only its Key if it has no value.
-func ReadRecord(ctx context.Context, c cli.Call, key string) (record.Record, error) {
-	rec := record.Record{Key: key}
-	if err := keyname.Check(key); err != nil {
-		return rec, fmt.Errorf("%s: %w", output.Printable(key), err)
-	}
-	// If a proxy drops ?key, the gateway takes the prefix, whose first line is the key's.
-	line, err := client.FirstLine(c.Gateway.FetchWithRetry(ctx, client.Request{Path: ExportPath(c),
-		Query: url.Values{"key": {key}, "prefix": {key}, "locks": {""}}}))
-	if err != nil {
-		return rec, fmt.Errorf("read %s: %w", output.Printable(key), err)
-	} else if line == nil {
-		return rec, nil
-	}
-	line, holder, err := keyfile.CutHolder(line)
-	if err != nil {
-		return rec, err
-	}
-	first, err := keyfile.ParseLine(line)
-	if first.Lock = holder.Lock(); first.Key == key {
-		rec = first
-	}
-	return rec, err
-}
-
-// ReadArgument is ReadRecord for the first argument, which has to exist.
+// ReadArgument is Client.ReadRecord for the first argument, which has to exist.
 func ReadArgument(ctx context.Context, c cli.Call) (record.Record, error) {
-	rec, err := ReadRecord(ctx, c, c.Arg())
+	rec, err := c.Gateway.ReadRecord(ctx, c.Arg())
 	if err != nil || rec.Exists() {
 		return rec, err
 	}

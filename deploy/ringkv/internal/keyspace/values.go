@@ -103,7 +103,7 @@ func openEvent(ctx context.Context, c *client.Client, e Event) (*Value, error) {
 	case !e.IsPut():
 		return v, nil
 	case e.Dropped:
-		return nil, errDropped
+		return nil, ErrDropped
 	case e.Withheld:
 		return nil, errWithheld
 	case e.Value != nil:

@@ -26,7 +26,6 @@ import (
 	"ringkv/gateway/formats/capacity"
 	"ringkv/gateway/formats/checkpoint"
 	"ringkv/hashring/base/poll"
-	"ringkv/hashring/protocol/record"
 )
 
 // Options describe one run of ringkv mirror.
@@ -45,16 +44,12 @@ type Options struct {
 	// Replace, unless nil, lets the mirror start over, whatever the target has. It returns nil to allow a
 	// Replacement. It needs Once.
 	Replace func(context.Context, Replacement) error
-	// EachRecord reads the keys of the target.
-	EachRecord RecordReader
 }
-
-// A RecordReader calls do for each key with a prefix that sorts behind after, in order.
-type RecordReader func(ctx context.Context, prefix, after string, do func(record.Record) error) error
 
 // A run is the state of Run. A restart reads all that it needs of it from the target.
 type run struct {
 	Options
+	targetRecords recordReader
 
 	cluster        checkpoint.List       // the target's last answer to GET /mirrors
 	at             checkpoint.Checkpoint // the last checkpoint; it names no source before the first step
@@ -117,7 +112,7 @@ func Run(ctx context.Context, o Options) error {
 	o.Source.SetHeaderTimeout(headerTimeout)
 	o.Target.SetHeaderTimeout(headerTimeout)
 	o.Target.MuteNameWarnings() // the source has chosen the names
-	r := &run{Options: o, young: youngKeys{}}
+	r := &run{Options: o, targetRecords: exportsOf(o.Target), young: youngKeys{}}
 	defer r.dropBatch()
 	var err error
 	lastStep := time.Now()

@@ -144,10 +144,10 @@ func (s scan) matches(c checkpoint.Checkpoint) bool {
 }
 
 // scanCopy reads the keys of the copy of a checkpoint.
-func scanCopy(ctx context.Context, eachRecord RecordReader, c checkpoint.Checkpoint) (found scan, _ error) {
+func scanCopy(ctx context.Context, read recordReader, c checkpoint.Checkpoint) (found scan, _ error) {
 	var bar *output.Progress
 	defer func() { bar.Finish() }()
-	for e, err := range entriesOf(ctx, eachRecord, c, "") {
+	for e, err := range entriesOf(ctx, read, c, "") {
 		if err != nil {
 			return found, err
 		}
@@ -169,12 +169,12 @@ func scanCopy(ctx context.Context, eachRecord RecordReader, c checkpoint.Checkpo
 }
 
 // IsIntact reports whether a copy still has exactly the keys that the mirror has stored with a checkpoint.
-func IsIntact(ctx context.Context, target *client.Client, eachRecord RecordReader, c checkpoint.Checkpoint) (bool, error) {
+func IsIntact(ctx context.Context, target *client.Client, c checkpoint.Checkpoint) (bool, error) {
 	if c.Keys > smallCopy && !c.Verified.IsZero() && new(writers).checkHistory(ctx, target, c) == nil {
 		return true, nil
 	}
 	trusting := c
 	trusting.Verified = record.At(time.Now().AddDate(1, 0, 0)) // so that the scan remembers no versions
-	found, err := scanCopy(ctx, eachRecord, trusting)
+	found, err := scanCopy(ctx, exportsOf(target), trusting)
 	return found.matches(c), err
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -61,8 +62,8 @@ func TestTheQueueIsBoundedInBytes(t *testing.T) {
 				t.Errorf("the queue takes %d parts of %d bytes (%v), want %d", len(parts), test.bytes, err, test.want)
 			}
 		}
-		q.close(errEnough)
-		if _, err := q.takeAll(); !errors.Is(err, errEnough) {
+		q.close(io.EOF)
+		if _, err := q.takeAll(); !errors.Is(err, io.EOF) {
 			t.Errorf("takeAll() = %v, want the error of close", err)
 		}
 	})

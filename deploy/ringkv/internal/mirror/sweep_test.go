@@ -3,6 +3,7 @@ package mirror
 import (
 	"context"
 	"fmt"
+	"iter"
 	"testing"
 
 	"ringkv/hashring/protocol/record"
@@ -21,17 +22,18 @@ func numberedKey(n int) string { return fmt.Sprintf("%06d", n) }
 func newSweptCopy(t *testing.T) *sweptCopy {
 	c := &sweptCopy{run: new(run), batch: newBatch(), value: "old"}
 	t.Cleanup(c.batch.target.close)
-	c.run.EachRecord = func(_ context.Context, _, after string, do func(record.Record) error) error {
-		c.exports++
-		value, n := []byte(c.value), -1 // an export may have read all of its keys ahead
-		_, _ = fmt.Sscanf(after, "%d", &n)
-		for n += 1 + (n+1)%2; n < 200_000; n += 2 {
-			c.lines++
-			if err := do(record.Record{Key: numberedKey(n), Value: value}); err != nil {
-				return err
+	c.run.targetRecords = func(_ context.Context, _, after string) iter.Seq2[record.Record, error] {
+		return func(yield func(record.Record, error) bool) {
+			c.exports++
+			value, n := []byte(c.value), -1 // an export may have read all of its keys ahead
+			_, _ = fmt.Sscanf(after, "%d", &n)
+			for n += 1 + (n+1)%2; n < 200_000; n += 2 {
+				c.lines++
+				if !yield(record.Record{Key: numberedKey(n), Value: value}, nil) {
+					return
+				}
 			}
 		}
-		return nil
 	}
 	return c
 }

@@ -160,7 +160,7 @@ func (r *run) verify(ctx context.Context, c checkpoint.Checkpoint) (checkpoint.C
 
 // scanStable is scanCopy, and fails if another mirror takes a step meanwhile, since an export may be no snapshot.
 func (r *run) scanStable(ctx context.Context, c checkpoint.Checkpoint) (scan, error) {
-	found, err := scanCopy(ctx, r.EachRecord, c)
+	found, err := scanCopy(ctx, r.targetRecords, c)
 	if err != nil {
 		return found, err
 	}

@@ -2,17 +2,23 @@ package mirror
 
 import (
 	"context"
-	"errors"
 	"iter"
 
+	"ringkv/deploy/ringkv/internal/client"
 	"ringkv/gateway/formats/checkpoint"
 	"ringkv/hashring/protocol/record"
 )
 
 // This file reads ranges of the copy, of which the mirror keeps nothing. lookup.go reads keys by name.
 
-// errEnough ends a read of which no more keys are needed.
-var errEnough = errors.New("no more keys are needed")
+// A recordReader yields the keys with a prefix that sort behind after, in order.
+type recordReader func(ctx context.Context, prefix, after string) iter.Seq2[record.Record, error]
+
+func exportsOf(gateway *client.Client) recordReader {
+	return func(ctx context.Context, prefix, after string) iter.Seq2[record.Record, error] {
+		return (&client.Export{Gateway: gateway, Prefix: prefix, After: after}).All(ctx)
+	}
+}
 
 // A keyEntry is a key of the target.
 type keyEntry struct {
@@ -80,21 +86,15 @@ func (t *targetKeys) close() {
 
 // entries yields the keys of the copy behind after.
 func (r *run) entries(ctx context.Context, after string) iter.Seq2[keyEntry, error] {
-	return entriesOf(ctx, r.EachRecord, r.folder(), after)
+	return entriesOf(ctx, r.targetRecords, r.folder(), after)
 }
 
-func entriesOf(ctx context.Context, eachRecord RecordReader, of checkpoint.Checkpoint, after string) iter.Seq2[keyEntry, error] {
+func entriesOf(ctx context.Context, read recordReader, of checkpoint.Checkpoint, after string) iter.Seq2[keyEntry, error] {
 	return func(yield func(keyEntry, error) bool) {
-		isStopped := false
-		err := eachRecord(ctx, of.Folder, after, func(rec record.Record) error {
-			isStopped = of.Covers(rec.Key) && !yield(keyEntry{rec.Key, entryOf(rec)}, nil)
-			if isStopped {
-				return errEnough
+		for rec, err := range read(ctx, of.Folder, after) {
+			if (err != nil || of.Covers(rec.Key)) && !yield(keyEntry{rec.Key, entryOf(rec)}, err) {
+				return
 			}
-			return nil
-		})
-		if err != nil && !isStopped {
-			yield(keyEntry{}, err)
 		}
 	}
 }

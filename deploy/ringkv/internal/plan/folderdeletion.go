@@ -191,7 +191,7 @@ func (p *Plan) settleKept(ctx context.Context, keys []string, steps map[string]*
 }
 
 func (p *Plan) explainNewKey(ctx context.Context, key string) (whyNot string, _ error) {
-	now, err := p.ReadRecord(ctx, key)
+	now, err := p.Gateway.ReadRecord(ctx, key)
 	if err != nil || !now.Exists() {
 		return "", err
 	}

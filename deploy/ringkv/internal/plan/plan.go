@@ -31,10 +31,6 @@ type Env struct {
 	MayAsk bool // the command asks before it carries out a plan
 
 	Gateway *client.Client
-	// ReadRecord returns what a key holds, with only its Key if it has no value.
-	ReadRecord func(ctx context.Context, key string) (record.Record, error)
-	// EachRecord calls do with each key that has a prefix, in order.
-	EachRecord func(ctx context.Context, prefix string, do func(record.Record) error) error
 }
 
 // A Plan is what a command is going to do to many keys. The command sets the exported fields, provides the steps with
