@@ -26,17 +26,15 @@ func (d *differences) add(counts importCounts) {
 }
 
 func (d *differences) warn(console *output.Console, source importSource, dryRun bool) {
-	if d.n > 0 {
-		has, was := "has", "was"
-		if d.n > 1 {
-			has, was = "have", "were"
-		}
-		if dryRun {
-			was = "would be"
-		}
-		console.Hint("%s %s another value than in the %s, and %s left alone:", output.Count(d.n, "key"), has, source.noun, was)
-		console.HintKeys(d.names, d.n)
+	has, was := "has", "was"
+	if d.n > 1 {
+		has, was = "have", "were"
 	}
+	if dryRun {
+		was = "would be"
+	}
+	console.HintKeys(d.names, d.n,
+		"%s %s another value than in the %s, and %s left alone:", output.Count(d.n, "key"), has, source.noun, was)
 }
 
 // errLeftAlone returns a NoError if a key doesn't have its file's value after an import or a restore.

@@ -42,10 +42,8 @@ func exportDir(ctx context.Context, c cli.Call, dir string) error {
 	if err != nil {
 		return e.discard(err, dir)
 	}
-	if len(ignored) > 0 {
-		c.Hint("Git ignores these files, so git add leaves them out:")
-		c.HintKeys(ignored[:min(len(ignored), maxIgnoredNames)], len(ignored))
-	}
+	c.HintKeys(ignored[:min(len(ignored), maxIgnoredNames)], len(ignored),
+		"Git ignores these files, so git add leaves them out:")
 	switch {
 	case e.refused > 0:
 		return fmt.Errorf("%s has %s, and is missing the %s named above. Rename or delete such keys, and export again, or "+

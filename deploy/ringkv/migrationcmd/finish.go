@@ -138,20 +138,13 @@ func finishFolder(ctx context.Context, c cli.Call, accepts finishRisks, dryRun b
 	if err != nil {
 		return err
 	}
-	if plan.HeldCount > 0 {
-		c.Hint("these locks are still held in Consul. Once they are deleted there, a standby that still uses Consul takes " +
+	c.HintKeys(plan.HeldLocks, plan.HeldCount,
+		"these locks are still held in Consul. Once they are deleted there, a standby that still uses Consul takes "+
 			"them at once, and two leaders run. First restart all their standbys with a gateway's address:")
-		c.HintKeys(plan.HeldLocks, plan.HeldCount)
-	}
-	if plan.OutdatedCount > 0 {
-		c.Hint("these keys have another value in ringkv, or none. Their old values in Consul will be gone:")
-		c.HintKeys(plan.Outdated, plan.OutdatedCount)
-	}
+	c.HintKeys(plan.Outdated, plan.OutdatedCount,
+		"these keys have another value in ringkv, or none. Their old values in Consul will be gone:")
 	plan.endedLocks.warn(c.Console)
-	if plan.Count > 0 {
-		c.Hint("these keys have changed in Consul since the adoption:")
-		c.HintKeys(plan.Names, plan.Count)
-	}
+	c.HintKeys(plan.Names, plan.Count, "these keys have changed in Consul since the adoption:")
 	plan.lostDeletions.warn(c.Console)
 	if plan.Count > 0 && !accepts.written {
 		return errors.New("nothing was deleted, since a client may still use Consul: point that client at a gateway, " +

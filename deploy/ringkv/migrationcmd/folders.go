@@ -139,11 +139,9 @@ type endedLocks struct {
 }
 
 func (l endedLocks) warn(console *output.Console) {
-	if l.EndedCount > 0 {
-		console.Hint("these locks have ended since the adoption, and ringkv doesn't have their values in Consul. That is normal " +
+	console.HintKeys(l.Ended, l.EndedCount,
+		"these locks have ended since the adoption, and ringkv doesn't have their values in Consul. That is normal "+
 			"after a change of holder, but a holder that used no gateway may have written them:")
-		console.HintKeys(l.Ended, l.EndedCount)
-	}
 }
 
 func (l endedLocks) consequence() consequence {
@@ -179,10 +177,8 @@ type lostDeletions struct {
 }
 
 func (l lostDeletions) warn(console *output.Console) {
-	if l.DeletedCount > 0 {
-		console.Hint("a client has deleted these keys directly in Consul, and ringkv still has them:")
-		console.HintKeys(l.Deleted, l.DeletedCount)
-	}
+	console.HintKeys(l.Deleted, l.DeletedCount,
+		"a client has deleted these keys directly in Consul, and ringkv still has them:")
 }
 
 // strays are the keys that were written in ringkv while Consul had their folder, and that differ from Consul's.
@@ -192,12 +188,9 @@ type strays struct {
 }
 
 func (s strays) warn(console *output.Console, tense string) {
-	if s.ReplacedCount == 0 {
-		return
-	}
-	console.Hint("a node or gateway without -from-consul, or a request that failed, may have written %s in ringkv while "+
-		"Consul had the folder. What ringkv has there %s replaced or deleted:", output.Count(s.ReplacedCount, "key"), tense)
-	console.HintKeys(s.Replaced, s.ReplacedCount)
+	console.HintKeys(s.Replaced, s.ReplacedCount,
+		"a node or gateway without -from-consul, or a request that failed, may have written %s in ringkv while "+
+			"Consul had the folder. What ringkv has there %s replaced or deleted:", output.Count(s.ReplacedCount, "key"), tense)
 }
 
 func moveFolder(ctx context.Context, c cli.Call, flags *cli.Flags, query url.Values, dryRun, includeLocked bool,

@@ -20,10 +20,10 @@ func (u unseenHolders) warn(console *output.Console) {
 	if len(u.Unseen) == 0 {
 		return
 	}
-	console.Hint("no gateway has seen the holders of these locks, so they may still use Consul directly. After the move, each " +
-		"lock could then have one holder in Consul and another in ringkv. First restart these programs, and their " +
-		"standbys, with a gateway's address:")
-	console.HintKeys(u.Unseen, len(u.Unseen))
+	console.HintKeys(u.Unseen, len(u.Unseen),
+		"no gateway has seen the holders of these locks, so they may still use Consul directly. After the move, each "+
+			"lock could then have one holder in Consul and another in ringkv. First restart these programs, and their "+
+			"standbys, with a gateway's address:")
 	if len(u.Silent) > 0 {
 		console.Hint("a holder may also use a gateway that couldn't be asked, such as %s", output.Line(u.Silent[0]))
 	}

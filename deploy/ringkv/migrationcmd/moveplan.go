@@ -66,10 +66,8 @@ const afterFailedVerification = "ringkv folders and ringkv finish will name all 
 // reportMissed names the direct changes in Consul that an adoption has missed, and returns an error if there are any, or may
 // be. It is for the result of an adoption, not for its plan.
 func (r moveResult) reportMissed(console *output.Console, folder string) error {
-	if r.Count > 0 {
-		console.Hint("a client has written these keys directly in Consul during the move, and those values were NOT copied:")
-		console.HintKeys(r.Names, r.Count)
-	}
+	console.HintKeys(r.Names, r.Count,
+		"a client has written these keys directly in Consul during the move, and those values were NOT copied:")
 	r.lostDeletions.warn(console)
 	switch {
 	case r.Unverified != "":
@@ -99,27 +97,19 @@ func explainFailedMove(err error, folder, phase string) error {
 
 // warn prints the consequences of a plan that its summary doesn't show.
 func (r moveResult) warn(console *output.Console, store string) {
-	if r.HeldCount > 0 {
-		console.Hint("these locks are held in Consul, and after the move a second session can acquire them in ringkv:")
-		console.HintKeys(r.HeldLocks, r.HeldCount)
-	}
+	console.HintKeys(r.HeldLocks, r.HeldCount,
+		"these locks are held in Consul, and after the move a second session can acquire them in ringkv:")
 	r.strays.warn(console, "will be")
-	if r.ReplacedInConsulCount > 0 {
-		console.Hint("ringkv never had the values that Consul has in these keys. They will be replaced or deleted:")
-		console.HintKeys(r.ReplacedInConsul, r.ReplacedInConsulCount)
-	}
+	console.HintKeys(r.ReplacedInConsul, r.ReplacedInConsulCount,
+		"ringkv never had the values that Consul has in these keys. They will be replaced or deleted:")
 	r.endedLocks.warn(console)
 	r.unseenHolders.warn(console)
 	r.replication.warn(console)
-	if r.SeparatedCount > 0 {
-		console.Hint("transactions use these locks with keys that will be in the other store. They fail until both are in one again:")
-		console.HintKeys(r.Separated, r.SeparatedCount)
-	}
-	if r.RevivedCount > 0 {
-		console.Hint("these locks go back to the sessions that hold their copies in %s. If a session has given its lock up "+
+	console.HintKeys(r.Separated, r.SeparatedCount,
+		"transactions use these locks with keys that will be in the other store. They fail until both are in one again:")
+	console.HintKeys(r.Revived, r.RevivedCount,
+		"these locks go back to the sessions that hold their copies in %s. If a session has given its lock up "+
 			"since, end that session, or delete the key afterwards:", store)
-		console.HintKeys(r.Revived, r.RevivedCount)
-	}
 	if r.Unprotected != "" {
 		console.Hint("Consul's ACLs protect these keys now. Afterwards, the clients of -trust %s can read and write them "+
 			"without a token. To prevent that, first start all gateways and nodes with -trust none",

@@ -35,8 +35,12 @@ func (c *Console) Hint(format string, args ...any) {
 	_, _ = fmt.Fprintf(c.Err, "ringkv: "+format+"\n", args...) // a lost remark must not end the command
 }
 
-// HintKeys lists some of so many keys.
-func (c *Console) HintKeys(some []string, total int) {
+// HintKeys prints a warning, and below it some of the keys that it is about. It prints nothing if their total is 0.
+func (c *Console) HintKeys(some []string, total int, format string, args ...any) {
+	if total == 0 {
+		return
+	}
+	c.Hint(format, args...)
 	for _, key := range some {
 		c.Hint("  %s", Printable(key))
 	}
