@@ -83,12 +83,11 @@ func (e *importExtent) presentUsage(ctx context.Context, gateway *client.Client)
 	ctx, cancel := context.WithTimeout(ctx, max(minUsageTimeout, time.Duration(e.keys)*usageTimePerKey))
 	defer cancel()
 	folder := e.prefix[:strings.LastIndex(e.prefix, "/")+1]
-	err = gateway.FetchLines(ctx, client.Request{Path: "/du", Query: url.Values{"prefix": {folder}}}, func(line []byte) error {
-		var f usage.Folder
-		err := client.Decode(line, &f)
-		sum.Keys, sum.Bytes = sum.Keys+f.Keys, sum.Bytes+f.Bytes
-		return err
-	})
+	err = gateway.FetchLines(ctx, client.Request{Path: "/du", Query: url.Values{"prefix": {folder}}},
+		client.Decoding(func(f usage.Folder) error {
+			sum.Keys, sum.Bytes = sum.Keys+f.Keys, sum.Bytes+f.Bytes
+			return nil
+		}))
 	return sum, err
 }
 

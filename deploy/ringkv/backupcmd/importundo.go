@@ -70,11 +70,7 @@ func (u *importUndo) findMark(ctx context.Context, file *keyfile.Reader) (isMark
 func (u *importUndo) readChanges(ctx context.Context, name string) (isMarked bool, unmarked map[string]bool, err error) {
 	unmarked = map[string]bool{}
 	r := client.Request{Path: "/log/", Key: name, Query: url.Values{"changed": {""}, "since": {u.since.String()}}}
-	err = u.gateway.FetchLines(ctx, r, func(line []byte) error {
-		var e keyspace.Event
-		if err := client.Decode(line, &e); err != nil {
-			return err
-		}
+	err = u.gateway.FetchLines(ctx, r, client.Decoding(func(e keyspace.Event) error {
 		if u.run.Made(e.Version) {
 			return io.EOF
 		}
@@ -82,7 +78,7 @@ func (u *importUndo) readChanges(ctx context.Context, name string) (isMarked boo
 			unmarked[e.Key] = true
 		}
 		return nil
-	})
+	}))
 	if err == io.EOF {
 		return true, nil, nil
 	}

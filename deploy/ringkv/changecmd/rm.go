@@ -154,16 +154,14 @@ func undoOfDelete(ctx context.Context, c cli.Call, undoWords []string, run recor
 	find := func(query url.Values) error {
 		var previous keyspace.Event
 		r := client.Request{Path: "/log/", Key: c.Arg(), Query: query}
-		return c.Gateway.FetchLines(ctx, r, func(line []byte) error {
-			var e keyspace.Event
-			err := client.Decode(line, &e)
+		return c.Gateway.FetchLines(ctx, r, client.Decoding(func(e keyspace.Event) error {
 			isDeletion := e.Key == c.Arg() && e.Change == "delete" && previous.IsPut()
 			if isDeletion && !run.Made(undo.Writes.Last) {
 				undo.Writes = plan.VersionRange{First: e.Version, Last: e.Version}
 			}
 			previous = e
-			return err
-		})
+			return nil
+		}))
 	}
 	// A busy key has a long history. All of it is read only if it is short, or if this machine's clock is ahead.
 	err := find(url.Values{"since": {record.At(time.Now().Add(-cli.MaxClockDifference)).String()}})

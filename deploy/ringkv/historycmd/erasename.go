@@ -67,18 +67,14 @@ func logHasValues(ctx context.Context, c cli.Call) (hasValues bool, _ error) {
 	if err != nil {
 		return false, err
 	}
-	err = client.EachLine(resp, func(line []byte) error {
-		var e keyspace.Event
-		if err := client.Decode(line, &e); err != nil {
-			return err
-		}
+	err = client.EachLine(resp, client.Decoding(func(e keyspace.Event) error {
 		isOwn := e.Key == c.Arg() // the log of a folder begins with the key of that name
 		hasValues = isOwn && e.Size > 0
 		if hasValues || !isOwn {
 			return io.EOF
 		}
 		return nil
-	})
+	}))
 	if err == io.EOF {
 		return hasValues, nil
 	}

@@ -90,11 +90,7 @@ func eachEvent(ctx context.Context, c cli.Call, since record.Version, mode logMo
 		}
 	}()
 	previous, lastWithheld := "", ""
-	return client.EachLine(resp, func(line []byte) error {
-		var e keyspace.Event
-		if err := client.Decode(line, &e); err != nil {
-			return err
-		}
+	return client.EachLine(resp, client.Decoding(func(e keyspace.Event) error {
 		if e.Key != previous {
 			progress.Add(1)
 		}
@@ -106,7 +102,7 @@ func eachEvent(ctx context.Context, c cli.Call, since record.Version, mode logMo
 		e.At = record.Later(e.Version, since)
 		e.Expired = keyspace.HasExpired(e.Expires, resp)
 		return do(e)
-	})
+	}))
 }
 
 // eachChange calls add with each key that has changed since then.

@@ -116,14 +116,10 @@ func withoutValue(line []byte) []byte {
 }
 
 func (l *savedLog) eachEvent(ctx context.Context, since record.Version, do func(keyspace.Event) error) error {
-	return l.read(ctx, since, func(line []byte) error {
-		var e keyspace.Event
-		if err := client.Decode(line, &e); err != nil {
-			return err
-		}
+	return l.read(ctx, since, client.Decoding(func(e keyspace.Event) error {
 		e.Dropped = e.IsPut() && e.Value == nil && e.ValueBase64 == nil // there is no gateway to ask for it
 		return do(e)
-	})
+	}))
 }
 
 func (l *savedLog) explainEmpty(context.Context, record.Version) error {

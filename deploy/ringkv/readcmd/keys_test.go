@@ -154,7 +154,8 @@ func TestGetPutLsRm(t *testing.T) {
 		gateway, _ := client.New(clitest.ProgramOf(t).Console, c.Addr, "")
 		var names []string
 		l := client.Lister{Gateway: gateway, Prefix: "app/", PageSize: 1}
-		err := client.ForEach(l.All(machine.With(t.Context(), c.Machine())), func(name string) error { names = append(names, name); return nil })
+		err := client.ForEach(l.All(machine.With(t.Context(), c.Machine())),
+			func(name string) error { names = append(names, name); return nil })
 		if want := []string{"app/", "app/.env", "app/a", "app/db/"}; !slices.Equal(names, want) {
 			t.Errorf("page by page, app/ has %q (%v), want %q", names, err, want)
 		}

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strings"
 
 	"ringkv/deploy/ringkv/internal/blobstore"
 	"ringkv/deploy/ringkv/internal/input"
@@ -56,7 +55,7 @@ func (e *damageError) Error() string {
 
 // cause is safe to print, though the errors of the parsers may repeat bytes of the file.
 func (e *damageError) cause() string {
-	return strings.TrimSpace(string(output.ForTerminal(fmt.Appendf(nil, "%.200s", e.err))))
+	return output.Line(fmt.Sprintf("%.200s", e.err))
 }
 
 // Check reads a backup to its end, and returns an error unless it is whole. It passes each record to seen,

@@ -114,6 +114,17 @@ func Decode(text []byte, into any) error {
 	return nil
 }
 
+// Decoding returns a reader of lines that decodes each for do.
+func Decoding[T any](do func(T) error) func(line []byte) error {
+	return func(line []byte) error {
+		var item T
+		if err := Decode(line, &item); err != nil {
+			return err
+		}
+		return do(item)
+	}
+}
+
 // Truncated returns the error for a response body that ended early. A retry may succeed.
 func Truncated(err error) error {
 	return &Failure{Problem: Problem{Detail: "the response breaks off: " + err.Error()}, Transient: true}

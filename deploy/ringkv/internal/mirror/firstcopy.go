@@ -95,11 +95,9 @@ func (r *run) measureIfNeeded(ctx context.Context) error {
 
 func (r *run) sizeOf(ctx context.Context, prefix string) (size folderSize, _ error) {
 	err := r.Source.FetchLines(ctx, client.Request{Path: "/du", Query: url.Values{"prefix": {prefix}}},
-		func(line []byte) error {
-			var f usage.Folder
-			err := client.Decode(line, &f)
+		client.Decoding(func(f usage.Folder) error {
 			size.keys, size.valueBytes = size.keys+int(f.Keys), size.valueBytes+f.Bytes
-			return err
-		})
+			return nil
+		}))
 	return size, err
 }
