@@ -256,8 +256,12 @@ func (s *Snapshot) Buffered() (bytes int) {
 	return bytes
 }
 
-// DropBuffers frees that memory. The next List asks the nodes again.
-func (s *Snapshot) DropBuffers() { s.scan = nil }
+// DropBuffers frees that memory. The next List asks the nodes again. It may run concurrently with Gets.
+func (s *Snapshot) DropBuffers() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.scan = nil
+}
 
 // get is Coordinator.Get.
 func (s *Snapshot) get(ctx context.Context, key string) (newest record.Record, err error) {

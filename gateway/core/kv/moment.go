@@ -103,8 +103,16 @@ type nodesSnapshot struct {
 // Get implements Getter.
 func (r nodesSnapshot) Get(ctx context.Context, key string, opt coordinator.ReadOptions) (record.Record, error) {
 	opt.Snapshot = r.snapshot
-	return r.from.Get(ctx, key, opt)
+	rec, err := r.from.Get(ctx, key, opt)
+	if r.isLarge(len(rec.Value)) { // the request may need all of the budget for it, and would wait for its own buffers
+		r.snapshot.DropBuffers()
+		r.mem.Close()
+	}
+	return rec, err
 }
+
+// isLarge reports whether so many bytes are more than an eighth of the memory budget.
+func (r nodesSnapshot) isLarge(bytes int) bool { return r.mem.Cap(8*bytes) < 8*bytes }
 
 // List implements Lister.
 func (r nodesSnapshot) List(ctx context.Context, prefix, after string, limit int, opt coordinator.ReadOptions) (
@@ -113,10 +121,8 @@ func (r nodesSnapshot) List(ctx context.Context, prefix, after string, limit int
 	opt.Snapshot = r.snapshot
 	page, err := r.from.List(ctx, prefix, after, limit, opt)
 	r.mem.Close()
-	// The buffers must leave room for a large value, for which the same request may wait.
-	const largestShare = 8
-	buffered := r.snapshot.Buffered()
-	if isLarge := r.mem.Cap(largestShare*buffered) < largestShare*buffered; isLarge || r.mem.Grow(buffered) != nil {
+	// The buffers must leave room for the values, for which the same request may wait.
+	if buffered := r.snapshot.Buffered(); r.isLarge(buffered) || r.mem.Grow(buffered) != nil {
 		r.snapshot.DropBuffers()
 	}
 	return page, err

@@ -330,3 +330,28 @@ func TestAnExportHasNoLocks(t *testing.T) {
 		t.Errorf("GET /export = %d %s, want %s", code, got, want)
 	}
 }
+
+// The line of the value takes all of -max-inflight, so the pages of the export's own snapshot have to give way.
+func TestALongExportHasAValueThatTakesAllMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newStore(t, append(numbered("k%04d", kv.PageSize+1, record.Record{Value: []byte("v")}),
+			record.Record{Key: "a", Value: make([]byte, 1<<20)})...)
+		r := httpapi.NewRouter(prometheus.NewRegistry(), slog.New(slog.DiscardHandler))
+		httpapi.MountKV(r, authz.NewStore(nil), httpapi.Limits{MaxValue: 1 << 20, MaxInflight: copies << 20})
+		Mount(r, authz.NewStore(f), authz.Sums{})
+		if code, body := serve(r, "GET /export", ""); code != http.StatusOK || strings.Count(body, "\n") != kv.PageSize+2 {
+			t.Errorf("the export is %d %.200s", code, body)
+		}
+	})
+}
+
+func TestALongExportIsReadIntoMemoryDuringAnUpgrade(t *testing.T) {
+	f := newStore(t, append(numbered("k%04d", 10, record.Record{Value: make([]byte, maxBufferedExport/8), Type: "a/b"}),
+		record.Record{Key: "empty"})...)
+	r := newRouter(t, f)
+	_, want := serve(r, "GET /export?after=e", "")
+	f.Cluster.BeginUpgrade()
+	if code, got := serve(r, "GET /export?after=e", ""); code != http.StatusOK || got != want || strings.Count(got, "\n") != 11 {
+		t.Errorf("the export is %d %.200s", code, got)
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"net/http"
 	"net/http/httptest"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -201,6 +202,38 @@ func TestNamesAreReadOnceIfTheyFitInFrontCoding(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestALongListIsReadIntoMemoryDuringAnUpgrade(t *testing.T) {
+	tier.CI(t)
+	synctest.Test(t, func(t *testing.T) {
+		f := clustertest.NewStore(t)
+		f.Fill(numbered("app/many/%04d", 3*kv.PageSize)...)
+		f.Fill(numbered("app/k%04d", 3*kv.PageSize)...)
+		f.Fill("app", "app/gone", "app/z/1", "app/z/2", "other")
+		f.Seed(record.Record{Key: "app/empty"}, record.Record{Key: "app/large", Value: make([]byte, 300<<10)})
+		f.Remove("app/gone")
+		r := withMemory(t, f, 64<<20)
+		queries := []string{"app/?recurse", "app/?keys", "app/?keys&separator=/", "app/?recurse&per_page=5000"}
+		var before []*httptest.ResponseRecorder
+		for _, query := range queries {
+			before = append(before, do(r, "GET", query, ""))
+		}
+		f.Cluster.BeginUpgrade()
+		for i, want := range before {
+			got := do(r, "GET", queries[i], "")
+			if got.Code != http.StatusOK || got.Body.String() != want.Body.String() || !reflect.DeepEqual(got.Header(), want.Header()) {
+				t.Errorf("%s = %d %v %.200s, want %v", queries[i], got.Code, got.Header(), got.Body, want.Header())
+			}
+		}
+		small := withMemory(t, f, 1<<20)
+		if w := do(small, "GET", "app/?recurse", ""); w.Code < 500 || !strings.Contains(w.Body.String(), "upgrade them") {
+			t.Errorf("a list that doesn't fit is %d %.200s", w.Code, w.Body)
+		}
+		if used := r.Values().Budget().Used() + small.Values().Budget().Used(); used != 0 {
+			t.Errorf("%d bytes were not given back", used)
+		}
+	})
 }
 
 // A changingWriter calls change before the first byte of a response.

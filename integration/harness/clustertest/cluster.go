@@ -35,11 +35,12 @@ import (
 // A Cluster is three nodes, which all have every key, and the connections to them. It is safe for
 // concurrent use.
 type Cluster struct {
-	t       testing.TB
-	view    atomic.Pointer[placement.View]
-	nodes   map[string]*node // the replicas, by node id
-	writers atomic.Uint64    // counts the coordinators
-	onlyA   atomic.Bool      // see LoseQuorum
+	t           testing.TB
+	view        atomic.Pointer[placement.View]
+	nodes       map[string]*node // the replicas, by node id
+	writers     atomic.Uint64    // counts the coordinators
+	onlyA       atomic.Bool      // see LoseQuorum
+	isUpgrading atomic.Bool      // see BeginUpgrade
 
 	mu      sync.Mutex // guards the rest
 	watches map[*watch]bool
@@ -137,6 +138,9 @@ func (c *Cluster) LoseQuorum() {
 	c.onlyA.Store(true)
 }
 
+// BeginUpgrade closes the gate of all Stores, and has all nodes but one reject snapshots, as those of the last release do.
+func (c *Cluster) BeginUpgrade() { c.isUpgrading.Store(true) }
+
 // Send implements coordinator.Peers. Like a connection, it keeps the order of requests: a node has
 // noted a watch before it gets the next read. Unlike one, it waits until a write is stored. Otherwise the
 // scheduler would decide whether the next read meets a replica that lags, and backs off.
@@ -144,6 +148,8 @@ func (c *Cluster) Send(node, _ string, req *wire.Request, _ time.Time, to chan<-
 	switch n := c.nodes[node]; {
 	case n == nil || c.onlyA.Load() && node != "a":
 		to <- wire.Reply{Node: node, Err: fmt.Errorf("refused the connection: %w", wire.ErrNotSent)}
+	case req.List.Snapshot != nil && c.isUpgrading.Load() && node != "a":
+		to <- wire.Reply{Node: node, Response: wire.Response{Status: wire.BadRequest}}
 	case req.Op == wire.OpWatch:
 		w := &watch{node: node, to: to}
 		c.mu.Lock()

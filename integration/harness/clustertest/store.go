@@ -55,7 +55,7 @@ func NewStore(t testing.TB) *Store {
 func (c *Cluster) NewStore() *Store {
 	c.t.Helper()
 	clock := record.NewClock(time.Now, c.writers.Add(1), record.DefaultMaxSkew)
-	requests, err := coordinator.New(c.View, c, clock, coordinator.Options{Timeout: timeout})
+	requests, err := coordinator.New(c.View, c, clock, coordinator.Options{Timeout: timeout, IsGateClosed: c.isUpgrading.Load})
 	if err != nil {
 		c.t.Fatal(err)
 	}
