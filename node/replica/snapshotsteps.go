@@ -27,15 +27,19 @@ var (
 	tooManySnapshots = wire.Response{Status: wire.Overloaded, Detail: "keeps too many snapshots of lists"}
 )
 
+// reserveSnapshot makes room for the snapshot that an OpList asks for, if any. It has to precede each wait, such as that of
+// a hold, or a close might overtake the request.
+func (r *Replica) reserveSnapshot(req *wire.Request) (hasRoom bool) {
+	o := req.List.Snapshot
+	takesOne := o != nil && o.Step == wire.TakeSnapshot && req.List.Since != (wire.Cursor{})
+	return !takesOne || r.snapshots.reserve(o)
+}
+
 // startSnapshotStep answers an OpList with wire.ListOptions.Snapshot.
 func (r *Replica) startSnapshotStep(req *wire.Request, respond func(wire.Response)) {
 	switch o := req.List.Snapshot; o.Step {
 	case wire.TakeSnapshot:
-		if req.List.Since == (wire.Cursor{}) || r.snapshots.reserve(o) {
-			r.startList(req, respond)
-		} else {
-			respond(tooManySnapshots)
-		}
+		r.startList(req, respond)
 	case wire.KeepSnapshot:
 		r.snapshots.find(o)
 		respond(yes)

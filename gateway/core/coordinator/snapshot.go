@@ -107,11 +107,16 @@ type snapshotOpening struct {
 	// read has the records of the disputed keys that were read since the folder last changed.
 	read      map[string]record.Record
 	readBytes int
+	// failedToCompare has the nodes that have failed a comparison, by id.
+	failedToCompare map[string]bool
+	othersFellShort bool // the last pass had no quorum without those nodes
+	// missedDeletions is nil unless the next pass has to tell the nodes of some recursive deletes.
+	missedDeletions *wire.DeletionOptions
 }
 
 func (s *Snapshot) open(ctx context.Context, c *Coordinator) error {
 	s.c = c
-	o := &snapshotOpening{Snapshot: s, marks: listmerge.Marks{}}
+	o := &snapshotOpening{Snapshot: s, marks: listmerge.Marks{}, failedToCompare: map[string]bool{}}
 	err := UntilQuiet(ctx, func(p *Pass) (bool, error) {
 		if err := c.admitList(ctx, c.lists, p.Number > 1); err != nil {
 			return false, err
@@ -125,7 +130,8 @@ func (s *Snapshot) open(ctx context.Context, c *Coordinator) error {
 
 // runPass has the nodes take snapshots, and reports whether those will do.
 func (o *snapshotOpening) runPass(ctx context.Context, p *Pass) (isDone bool, err error) {
-	l := &listing{prefix: o.prefix, after: wire.Behind(o.prefix), wanted: 1, opt: ReadOptions{Pass: p}, opening: o}
+	l := &listing{prefix: o.prefix, after: wire.Behind(o.prefix), wanted: 1, opt: ReadOptions{Pass: p}, opening: o,
+		deletions: o.missedDeletions}
 	if l.call, err = o.c.beginList(ctx); err != nil {
 		return false, err
 	}
@@ -133,19 +139,46 @@ func (o *snapshotOpening) runPass(ctx context.Context, p *Pass) (isDone bool, er
 	if err != nil {
 		return false, err
 	}
-	unchanged := round.Unchanged(o.marks)
+	unchanged := o.unchangedPart(round)
+	o.missedDeletions = untoldDeletions(round, l.deletions)
 	o.marks.Note(round)
 	for _, a := range round.Parts {
 		if a.Snapshot != nil {
 			p.changes = max(p.changes, a.Snapshot.Changed.Len())
 		}
 	}
-	if unchanged == nil {
+	if unchanged == nil || o.missedDeletions != nil {
 		o.read, o.readBytes = nil, 0
 		return false, nil
 	}
 	o.chooseSources(l, unchanged)
 	return o.settleMergedSlots(ctx, p, unchanged)
+}
+
+// unchangedPart is Round.Unchanged without the nodes that have failed a comparison. Those count again if the others don't
+// suffice in two passes in a row. One such pass says little, since the list's own read repairs are changes.
+func (o *snapshotOpening) unchangedPart(round *listmerge.Round) *listmerge.Round {
+	if len(o.failedToCompare) == 0 {
+		return round.Unchanged(o.marks)
+	}
+	others := maps.Clone(o.marks)
+	maps.DeleteFunc(others, func(id string, _ listmerge.Mark) bool { return o.failedToCompare[id] })
+	unchanged := round.Unchanged(others)
+	if unchanged == nil && o.othersFellShort {
+		return round.Unchanged(o.marks)
+	}
+	o.othersFellShort = unchanged == nil
+	return unchanged
+}
+
+// untoldDeletions returns the recursive deletes that only some answers name, or nil if the nodes were told of them all. Digests
+// don't show that a node has missed one, so that node might send the deleted keys.
+func untoldDeletions(round *listmerge.Round, told *wire.DeletionOptions) (missed *wire.DeletionOptions) {
+	isUntold := func(id record.Version) bool { return told == nil || !slices.Contains(told.Known, id) }
+	if learnDeletions(round, &missed) && slices.ContainsFunc(missed.Known, isUntold) {
+		return missed
+	}
+	return nil
 }
 
 // ask makes a request of a listing one for a snapshot.
@@ -207,7 +240,7 @@ func (o *snapshotOpening) settleMergedSlots(ctx context.Context, p *Pass, round 
 }
 
 // pagesToCompare returns the next records of the merged slots, by the identity of the node. It returns nil if a node has
-// failed, since the next pass may do without that.
+// failed, or is late for the first time, since the next pass may do without that.
 func (o *snapshotOpening) pagesToCompare(ctx context.Context, after string) (map[string]*wire.SlotReport, error) {
 	call, err := o.c.beginList(WithStallTimeout(ctx, 0))
 	if err != nil {
@@ -223,14 +256,21 @@ func (o *snapshotOpening) pagesToCompare(ctx context.Context, after string) (map
 			fan.send(from.id, from.addr, req)
 		}
 	}
-	asked := fan.pending
-	fan.gather(func(bool, time.Duration) result {
-		if fan.pending == 0 {
+	isNeeded := func(asked askedNode) bool { return o.failedToCompare[asked.node] } // or the pass would have left it out
+	fan.gather(func(stalled bool, waited time.Duration) result {
+		isLate := stalled && waited > o.c.timing.timeout/4 && !slices.ContainsFunc(fan.awaited, isNeeded)
+		if fan.pending == 0 || isLate {
 			return answered
 		}
 		return keepWaiting
 	})
-	if len(pages) < asked {
+	isComplete := true
+	for _, from := range o.sources {
+		if !from.Merged.IsEmpty() && pages[from.Node] == nil {
+			o.failedToCompare[from.id], isComplete = true, false
+		}
+	}
+	if !isComplete {
 		return nil, ctx.Err()
 	}
 	return pages, nil

@@ -372,6 +372,97 @@ func TestASnapshotShowsWhatAReadHasFoundOfADisputedKey(t *testing.T) {
 	})
 }
 
+// No two nodes agree on a slot, and c takes its snapshot in each pass, but can't be compared with the others.
+func TestASnapshotDoesWithoutANodeThatFailsComparisons(t *testing.T) {
+	for name, fail := range map[string]func(s *snapshotTest, m message){
+		"rejects": func(_ *snapshotTest, m message) { m.answer(wire.Overloaded) },
+		"is slow": func(s *snapshotTest, m message) { s.deliverAfter(time.Until(m.deadline)-time.Millisecond, m) },
+	} {
+		withSnapshots(t, threeNodes, 20, func(s *snapshotTest) {
+			for i, key := range keysOfOneSlot(3) {
+				s.putWithout(threeNodes[i], key, "new")
+			}
+			s.intercept(func(m message) bool {
+				fails := m.node == "c" && stepOf(m) == wire.CompareSnapshot
+				if fails {
+					fail(s, m)
+				}
+				return fails
+			})
+			began := time.Now()
+			snapshot := s.open()
+			if took := time.Since(began); took > 1500*time.Millisecond {
+				s.t.Errorf("with a node that %s, the snapshot takes %v", name, took)
+			}
+			s.want(snapshot, s.stored, func() {})
+		})
+	}
+}
+
+func TestASnapshotWaitsForASlowComparisonThatItNeeds(t *testing.T) {
+	withSnapshots(t, threeNodes, 20, func(s *snapshotTest) {
+		s.putWithout("c", "f/0/000", "new")
+		s.kill("b")
+		s.intercept(func(m message) bool {
+			isSlow := m.node == "c" && stepOf(m) == wire.CompareSnapshot
+			if isSlow {
+				s.deliverAfter(time.Second, m)
+			}
+			return isSlow
+		})
+		s.want(s.open(), s.stored, func() {})
+	})
+}
+
+// A node that has missed a recursive delete has the same digests as one that has yet to write its tombstones. Here the second
+// deletion shows only once the nodes have been told of the first.
+func TestASnapshotIsTakenAgainUntilAllNodesKnowEachDeletion(t *testing.T) {
+	withSnapshots(t, threeNodes, 4, func(s *snapshotTest) {
+		first, second := versionIn(0, 8), versionIn(0, 9)
+		var knowsSecond atomic.Bool
+		s.intercept(func(m message) bool {
+			if stepOf(m) != wire.TakeSnapshot {
+				return false
+			}
+			told := m.List.Deletions
+			m.List.Deletions = nil // no node could look them up
+			if m.node != "a" {
+				return false
+			}
+			standing := []wire.StandingDeletion{{ID: first}}
+			if told != nil {
+				standing = append(standing, wire.StandingDeletion{ID: second})
+				knowsSecond.Store(slices.Contains(told.Known, second))
+			}
+			s.deliverVia(m, func(reply wire.Reply) { reply.Response.Report.Deletions = &wire.DeletionReport{Standing: standing} })
+			return true
+		})
+		if s.open(); !knowsSecond.Load() {
+			s.t.Error("the nodes have taken their snapshots without being told of the second deletion")
+		}
+	})
+}
+
+// A node answers the first pass of a hold only after a pause, in which the client may leave.
+func TestACloseDuringAHoldLeavesNoSnapshot(t *testing.T) {
+	withSnapshots(t, threeNodes, 4, func(s *snapshotTest) {
+		send := func(step wire.SnapshotStep, list wire.ListOptions) <-chan wire.Reply {
+			replies := make(chan wire.Reply, 1)
+			list.Snapshot = &wire.SnapshotOptions{Step: step, List: 1, Pass: 1}
+			s.Send("a", "", &wire.Request{Op: wire.OpList, Key: "f/", Limit: 1, List: list}, time.Now().Add(time.Second), replies)
+			return replies
+		}
+		cursor := (<-send(wire.TakeSnapshot, wire.ListOptions{Follow: true})).Response.Report.Cursor
+		taken := send(wire.TakeSnapshot, wire.ListOptions{Follow: true, Since: cursor, Hold: wire.MaxHold, Holder: 1})
+		time.Sleep(time.Millisecond)
+		<-send(wire.CloseSnapshot, wire.ListOptions{})
+		<-taken
+		if reply := <-send(wire.ReadSnapshot, wire.ListOptions{}); reply.Response.Status != wire.Rejected {
+			s.t.Errorf("a read of the closed snapshot gets %v, %v", reply.Response.Status, reply.Err)
+		}
+	})
+}
+
 // The gateway of a transaction dies after its decision, so all nodes have the same pending records.
 func TestASnapshotResolvesPendingRecords(t *testing.T) {
 	withSnapshots(t, threeNodes, 4, func(s *snapshotTest) {
