@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"ringkv/gateway/core/coordinator"
@@ -19,10 +20,11 @@ const allKeys = "k"
 type listKind int
 
 const (
-	paged     listKind = iota // in pages, with values
-	cached                    // through /v1/kv/, if the target is a gateway
-	separated                 // in pages, only the first key of each subfolder
-	streamed                  // through /watch/; only waiters do that
+	paged      listKind = iota // in pages, with values
+	cached                     // through /v1/kv/, if the target is a gateway
+	separated                  // in pages, only the first key of each subfolder
+	ofSnapshot                 // in pages of the nodes' snapshots, with pauses
+	streamed                   // through /watch/; only waiters do that
 )
 
 var errSkipped = &coordinator.Error{Err: errors.New("skipped"), NoEffect: true}
@@ -43,6 +45,8 @@ func (w *world) list(t *target, user int, taken string, limit int, kind listKind
 		keys, _, err = w.getFolder(t.by.ctx, t, "")
 	case kind == separated:
 		keys, err = listAll(t.by.ctx, t.co, limit, coordinator.ReadOptions{Separator: w.plan.separator()})
+	case kind == ofSnapshot:
+		keys, err = w.listSnapshot(t, limit)
 	default:
 		keys, err = listAll(t.by.ctx, t.co, limit, coordinator.ReadOptions{Values: true})
 	}
@@ -95,6 +99,63 @@ func listAll(ctx context.Context, co *coordinator.Coordinator, limit int, opt co
 			return keys, err
 		}
 	}
+}
+
+// listSnapshot returns all keys of a snapshot. Its pauses leave time for writes and faults. Half of the lists come without
+// values, which are then read one by one.
+func (w *world) listSnapshot(t *target, limit int) (keys []coordinator.Listed, _ error) {
+	ctx, rng := t.by.ctx, w.random(fmt.Sprint("snapshot ", w.serial()))
+	opt := coordinator.ReadOptions{Snapshot: coordinator.NewSnapshot(allKeys), Values: rng.IntN(2) == 0}
+	defer opt.Snapshot.Close()
+	for after := ""; ; {
+		page, err := t.co.List(ctx, allKeys, after, min(limit, 2), opt)
+		if err != nil {
+			return nil, err
+		}
+		linger(rng, time.Millisecond, 10*time.Millisecond, 100*time.Millisecond)
+		for _, k := range page.Keys {
+			if k.Record == nil {
+				rec, err := t.co.Get(ctx, k.Key, opt)
+				if err != nil {
+					return nil, err
+				}
+				k.Record = &rec
+			}
+			if k.Key <= after || k.Record.Known() != k.Version {
+				w.fail("a snapshot lists %q at %s behind %q, and reads it at %s", k.Key, k.Version, after, k.Record.Known())
+			}
+			keys, after = append(keys, k), k.Key
+		}
+		if after = page.Next; after == "" {
+			w.count(&w.snapshots)
+			return keys, nil
+		}
+	}
+}
+
+// countSnapshotPage counts an answer that is a page of a snapshot.
+func (n *network) countSnapshotPage(req *wire.Request, resp *wire.Response) {
+	o := req.List.Snapshot
+	if o == nil || o.Step != wire.ReadSnapshot || resp.Report == nil {
+		return
+	}
+	n.snapshotPages.Add(1)
+	if !o.Merged.IsEmpty() {
+		n.mergedPages.Add(1)
+	}
+}
+
+// A snapshotEffort is how much some runs have read of snapshots.
+type snapshotEffort struct {
+	lists       int // complete ones of listSnapshot
+	pages       int // that nodes have sent
+	mergedPages int // those with slots on which no quorum agrees
+}
+
+func (e *snapshotEffort) add(w *world) {
+	e.lists += w.snapshots
+	e.pages += int(w.net.snapshotPages.Load())
+	e.mergedPages += int(w.net.mergedPages.Load())
 }
 
 // count counts one more.

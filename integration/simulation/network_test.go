@@ -20,6 +20,8 @@ type network struct {
 	scanned  atomic.Int64 // records that nodes have sent for prefills
 	collided atomic.Int64 // writes that asked first, and were rejected for a later version with their index
 
+	snapshotPages, mergedPages atomic.Int64 // see snapshotEffort
+
 	mu      sync.Mutex // guards the rest
 	noisy   bool       // all messages but those of Consul suffer what the plan says
 	links   map[[2]string]*link
@@ -429,6 +431,7 @@ func (c *call) answer(h *host, resp wire.Response) {
 	if c.req.Op == wire.OpScan && resp.Report != nil {
 		c.net.scanned.Add(int64(len(resp.Report.Records)))
 	}
+	c.net.countSnapshotPage(c.req, &resp)
 	h.by.m.w.countParts(c.req, &resp)
 	h.by.m.w.countCachedValue(c.req, &resp)
 	if resp.Report != nil && len(resp.Report.Sums) > 0 {

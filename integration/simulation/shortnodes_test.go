@@ -18,7 +18,8 @@ func (n *node) rejects(req *wire.Request) bool {
 	return req.Op == wire.OpScan && (failsScans || n.isShort()) || req.Op == wire.OpFeeds && n.isShort()
 }
 
-// withinCapacity returns req so that the node has lost its change feed, or sends more than its newest records.
+// withinCapacity returns req so that the node has lost its change feed, sends short pages of snapshots, or sends more than its
+// newest records.
 func (n *node) withinCapacity(req *wire.Request) *wire.Request {
 	if n == nil {
 		return req
@@ -28,6 +29,10 @@ func (n *node) withinCapacity(req *wire.Request) *wire.Request {
 	keepsFeed := req.List.Snapshot != nil && req.List.Snapshot.Pass%3 != 2
 	if n.isShort() && !keepsFeed && less.List.Since != (wire.Cursor{}) {
 		less.List.Since.Feed = 2 // the IDs of feeds are odd
+	}
+	if o := req.List.Snapshot; o != nil && o.Step == wire.ReadSnapshot && n.w.seed%5 < 3 {
+		less.List.Snapshot = new(*o)
+		less.List.Snapshot.PageKeys = 1 // so that senders fail in the middle of a list
 	}
 	if n.w.seed%3 == 0 && n == n.w.nodes[0] {
 		less.Since = record.Version{}

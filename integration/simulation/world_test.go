@@ -76,6 +76,7 @@ type world struct {
 	serials   int                       // of what crowds write
 	owed      int                       // losses that nobody could be told of yet
 	lists     int                       // that were complete
+	snapshots int                       // complete lists of listSnapshot
 	told      int                       // changes that waiting clients were told of
 	compacted int                       // runs of segments
 	sent      map[record.Version]string // values, by the versions under which clients know them
