@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -107,6 +108,8 @@ type snapshotOpening struct {
 	// read has the records of the disputed keys that were read since the folder last changed.
 	read      map[string]record.Record
 	readBytes int
+	// overflowedIn is the number of the first pass that has read more than that may have, or 0.
+	overflowedIn int
 	// failedToCompare has the nodes that have failed a comparison, by id.
 	failedToCompare map[string]bool
 	othersFellShort bool // the last pass had no quorum without those nodes
@@ -278,7 +281,13 @@ func (o *snapshotOpening) pagesToCompare(ctx context.Context, after string) (map
 
 // readKeys reads some keys as Get does, each with its Stored as the floor. It keeps as many records as the overlay may have.
 func (o *snapshotOpening) readKeys(ctx context.Context, p *Pass, keys []Entry) error {
-	var mu sync.Mutex // guards o.read and o.readBytes
+	var mayAsk func(id string) bool
+	if o.overflowedIn != 0 && o.overflowedIn < p.Number { // only read repair can help, so it has to reach the sources
+		mayAsk = func(id string) bool {
+			return slices.ContainsFunc(o.sources, func(from *source) bool { return from.id == id })
+		}
+	}
+	var mu sync.Mutex // guards o.read, o.readBytes and o.overflowedIn
 	reads, ctx := errgroup.WithContext(ctx)
 	reads.SetLimit(listReads)
 	for _, e := range keys {
@@ -287,20 +296,22 @@ func (o *snapshotOpening) readKeys(ctx context.Context, p *Pass, keys []Entry) e
 				return err
 			}
 			defer o.c.disputed.Release(1)
-			rec, err := o.c.get(ctx, e.Key, getOptions{bypassLatch: p.IsHolding(), floor: e.Stored})
+			rec, err := o.c.get(ctx, e.Key, getOptions{nodeFilter: mayAsk, bypassLatch: p.IsHolding(), floor: e.Stored})
 			if err != nil {
 				return err
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			if len(o.read) < maxOverlayKeys && o.readBytes < maxOverlayBytes {
-				if o.read == nil {
-					o.read = map[string]record.Record{}
-				}
-				rec.Key = e.Key
-				o.read[e.Key] = rec
-				o.readBytes += len(e.Key) + len(rec.Value)
+			if len(o.read) >= maxOverlayKeys || o.readBytes >= maxOverlayBytes {
+				o.overflowedIn = cmp.Or(o.overflowedIn, p.Number)
+				return nil
 			}
+			if o.read == nil {
+				o.read = map[string]record.Record{}
+			}
+			rec.Key = e.Key
+			o.read[e.Key] = rec
+			o.readBytes += len(e.Key) + len(rec.Value)
 			return nil
 		})
 	}

@@ -18,6 +18,7 @@ import (
 	"ringkv/gateway/core/coordinator"
 	"ringkv/hashring"
 	"ringkv/hashring/base/limits"
+	"ringkv/hashring/placement"
 	"ringkv/hashring/protocol/record"
 	"ringkv/hashring/protocol/wire"
 )
@@ -370,6 +371,87 @@ func TestASnapshotShowsWhatAReadHasFoundOfADisputedKey(t *testing.T) {
 		s.kill("b")
 		s.want(snapshot, want, func() {})
 	})
+}
+
+// In a rolling upgrade, b has missed more than a Snapshot keeps of disputed keys, and c keeps no snapshots. A read from a and c
+// doesn't repair b.
+func TestASnapshotRepairsItsSourcesIfTooMuchIsDisputed(t *testing.T) {
+	withSnapshots(t, threeNodes, 4, func(s *snapshotTest) {
+		s.kill("b")
+		value := strings.Repeat("v", 512<<10)
+		for i := 0; len(s.stored) < 4+20; i++ {
+			key := fmt.Sprint("f/large/", i)
+			if replicas := s.view.Load().ReplicaSet(hashring.SlotOf(key)).Nodes; placement.NodeID(replicas[2]) == "b" {
+				s.put(key, value)
+			}
+		}
+		time.Sleep(time.Minute)
+		s.start("b")
+		s.intercept(func(m message) bool {
+			isUnknown := m.node == "c" && stepOf(m) != 0
+			if isUnknown {
+				m.answer(wire.BadRequest)
+			}
+			return isUnknown
+		})
+		s.want(s.open(), s.stored, func() {})
+	})
+}
+
+// Nodes miss random writes, and one dies later.
+func TestASnapshotHasTheKeysOfAnOrdinaryList(t *testing.T) {
+	for seed := range uint64(8) {
+		ids, rng := [][]string{threeNodes, sixNodes}[seed%2], rand.New(rand.NewPCG(seed, 3))
+		withSnapshots(t, ids, 0, func(s *snapshotTest) {
+			var keys []string
+			for _, folder := range []string{"", "f/", "f/a/", "f/a/b/", "f/a0", "f/b//", record.ReservedPrefix, record.WritersPrefix} {
+				for i := 0; len(keys)%8 != 7; i++ {
+					if key := fmt.Sprint(folder, i); hashring.SlotOf(key) < 3 {
+						keys = append(keys, key)
+					}
+				}
+				keys = append(keys, folder+"/")
+			}
+			for range 5 {
+				away := ids[rng.IntN(len(ids))]
+				s.set(away, func(n *testNode) { n.deaf = true })
+				for range 25 {
+					s.put(keys[rng.IntN(len(keys))], []string{"", "v", "w"}[rng.IntN(3)])
+				}
+				time.Sleep(10 * time.Second)
+				s.set(away, func(n *testNode) { n.deaf = false })
+			}
+			prefix := []string{"", "f/", "f/a", record.ReservedPrefix}[seed/2%4]
+			snapshot := coordinator.NewSnapshot(prefix)
+			defer snapshot.Close()
+			list := func(after string, opt coordinator.ReadOptions) (found []string) {
+				for limit := 1 + rng.IntN(9); ; {
+					page, err := s.reader.List(s.t.Context(), prefix, after, limit, opt)
+					if err != nil {
+						s.t.Fatalf("seed %d: %v", seed, err)
+					}
+					for _, k := range page.Keys {
+						found = append(found, k.Key+"@"+k.Version.String())
+					}
+					if after = page.Next; after == "" {
+						return found
+					}
+				}
+			}
+			list(wire.Behind(prefix), coordinator.ReadOptions{Snapshot: snapshot})
+			s.kill(ids[rng.IntN(len(ids))])
+			for range 12 {
+				after := []string{"", keys[rng.IntN(len(keys))]}[rng.IntN(2)]
+				opt := coordinator.ReadOptions{Separator: []string{"", "/", "a", "/b"}[rng.IntN(4)], Values: rng.IntN(2) == 0}
+				opt.Sizes = opt.Values && opt.Separator != ""
+				want := list(after, opt)
+				opt.Snapshot = snapshot
+				if got := list(after, opt); !slices.Equal(got, want) {
+					s.t.Errorf("seed %d: behind %q with separator %q, the snapshot has %q, want %q", seed, after, opt.Separator, got, want)
+				}
+			}
+		})
+	}
 }
 
 // No two nodes agree on a slot, and c takes its snapshot in each pass, but can't be compared with the others.
