@@ -165,6 +165,19 @@ func (b *bank) list(ctx context.Context, t *target, v *view, path string) *view 
 	return b.note(t, v, pairs)
 }
 
+func (b *bank) readSnapshot(t *target, folder string) *view {
+	v := &view{folder: folder, how: "a snapshot", oneMoment: true, call: b.w.history.Now()}
+	keys, err := b.w.listSnapshot(t, folder, len(b.published), 0)
+	if err != nil || !b.w.awaitAwake(t) {
+		return nil
+	}
+	var pairs api.KVPairs
+	for _, k := range keys {
+		pairs = append(pairs, &api.KVPair{Key: k.Key, Value: k.Record.Value, ModifyIndex: k.Version.Index()})
+	}
+	return b.note(t, v, pairs)
+}
+
 func (b *bank) getTree(t *target, folder string) *view {
 	v := &view{folder: folder, how: "get-tree", oneMoment: true, call: b.w.history.Now()}
 	var answer api.TxnResponse

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	api "github.com/hashicorp/consul/api"
@@ -43,14 +44,34 @@ func (b *bank) operate(t *target, rng *rand.Rand) {
 	}
 	switch what := rng.IntN(20); {
 	case what < 7:
-		b.changeAccounts(t, rng)
+		b.writeWithReader(t, rng, accounts, b.changeAccounts)
 	case what < 11:
-		b.publish(t, rng)
+		b.writeWithReader(t, rng, publications, b.publish)
 	case what < 14:
-		b.setGroup(t, rng)
+		b.writeWithReader(t, rng, group, b.setGroup)
 	default:
 		b.read(t, rng, pick(rng, accounts, accounts, publications, publications, group))
 	}
+}
+
+// writeWithReader calls write. Now and then, some gateway reads snapshots of the folder meanwhile. The routes do that only
+// if their first attempt meets a write, which is rare.
+func (b *bank) writeWithReader(t *target, rng *rand.Rand, folder string, write func(*target, *rand.Rand)) {
+	const mostReads = 8
+	var reading sync.WaitGroup
+	var isWritten atomic.Bool
+	if reader := pick(rng, b.w.gateways...).target(); reader != nil && rng.IntN(3) == 0 {
+		reading.Go(func() {
+			for range mostReads {
+				if b.readSnapshot(reader, folder) == nil || isWritten.Load() {
+					return
+				}
+			}
+		})
+	}
+	write(t, rng)
+	isWritten.Store(true)
+	reading.Wait()
 }
 
 // read reads a folder in one of all ways.

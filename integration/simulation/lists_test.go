@@ -46,7 +46,7 @@ func (w *world) list(t *target, user int, taken string, limit int, kind listKind
 	case kind == separated:
 		keys, err = listAll(t.by.ctx, t.co, limit, coordinator.ReadOptions{Separator: w.plan.separator()})
 	case kind == ofSnapshot:
-		keys, err = w.listSnapshot(t, limit)
+		keys, err = w.listSnapshot(t, allKeys, min(limit, 2), 30*time.Millisecond)
 	default:
 		keys, err = listAll(t.by.ctx, t.co, limit, coordinator.ReadOptions{Values: true})
 	}
@@ -101,18 +101,18 @@ func listAll(ctx context.Context, co *coordinator.Coordinator, limit int, opt co
 	}
 }
 
-// listSnapshot returns all keys of a snapshot. Its pauses leave time for writes and faults. Half of the lists come without
-// values, which are then read one by one.
-func (w *world) listSnapshot(t *target, limit int) (keys []coordinator.Listed, _ error) {
+// listSnapshot returns the keys of a snapshot with their records, which half of the lists read one by one. The mean pause
+// after each page leaves time for writes and faults.
+func (w *world) listSnapshot(t *target, prefix string, limit int, pause time.Duration) (keys []coordinator.Listed, _ error) {
 	ctx, rng := t.by.ctx, w.random(fmt.Sprint("snapshot ", w.serial()))
-	opt := coordinator.ReadOptions{Snapshot: coordinator.NewSnapshot(allKeys), Values: rng.IntN(2) == 0}
+	opt := coordinator.ReadOptions{Snapshot: coordinator.NewSnapshot(prefix), Values: rng.IntN(2) == 0}
 	defer opt.Snapshot.Close()
 	for after := ""; ; {
-		page, err := t.co.List(ctx, allKeys, after, min(limit, 2), opt)
+		page, err := t.co.List(ctx, prefix, after, limit, opt)
 		if err != nil {
 			return nil, err
 		}
-		linger(rng, time.Millisecond, 10*time.Millisecond, 100*time.Millisecond)
+		time.Sleep(exponential(rng, pause))
 		for _, k := range page.Keys {
 			if k.Record == nil {
 				rec, err := t.co.Get(ctx, k.Key, opt)
