@@ -14,19 +14,23 @@ import (
 const (
 	// maxWalkedForPage bounds the keys that one page looks at, and so the time for which it keeps its turn.
 	maxWalkedForPage = 1 << 15
-	// pageKeyBytes is about what a name takes in a page, given that most of it equals the name before.
+	// pageKeyBytes is about what a key takes in a page, besides its name and value.
 	pageKeyBytes = 24
 )
 
-// A pageDraft is a page as far as memory knows it.
+// A pageDraft is a page as far as memory knows it. It encodes names at once, while the CPU has them cached, up to the first key
+// that needs the disk.
 type pageDraft struct {
-	keys    []wire.PageKey
-	onDisk  []store.Listed  // the keys that have to be read
+	writer *wire.PageWriter
+	count  int // all keys of the page
+	walked int
+	next   string // see wire.SnapshotReport
+
+	keys    []wire.PageKey  // those that aren't encoded yet
+	size    int             // their bytes
+	onDisk  []store.Listed  // those that have to be read
 	places  []int           // their indexes in keys
 	records []record.Record // what was read of them
-	size    int
-	walked  int
-	next    string // see wire.SnapshotReport
 }
 
 var pageDrafts = sync.Pool{New: func() any { return new(pageDraft) }}
@@ -42,17 +46,18 @@ func (d *pageDraft) release() {
 func (r *Replica) snapshotPage(q *listQuery) (*wire.SnapshotReport, error) {
 	d := pageDrafts.Get().(*pageDraft)
 	defer d.release()
+	d.writer = new(wire.PageWriter)
 	if err := r.walkForPage(q, d); err != nil {
 		return nil, err
 	}
 	if err := r.readForPage(q, d); err != nil {
 		return nil, err
 	}
-	w := wire.NewPageWriter(d.size + d.size/4)
+	d.writer.Grow(d.size)
 	for _, k := range d.keys {
-		w.Add(k)
+		d.writer.Add(k)
 	}
-	return &wire.SnapshotReport{Page: w.Bytes(), Next: d.next}, nil
+	return &wire.SnapshotReport{Page: d.writer.Bytes(), Next: d.next}, nil
 }
 
 // walkForPage adds keys to d until it is full, or the list ends.
@@ -68,7 +73,7 @@ func (r *Replica) walkForPage(q *listQuery, d *pageDraft) (failure error) {
 				seeks = skipped == seekAfter
 				return !seeks
 			}
-			isFull := len(d.keys) >= mostKeys || d.size >= mostBytes || d.walked >= maxWalkedForPage
+			isFull := d.count >= mostKeys || len(d.writer.Bytes())+d.size >= mostBytes || d.walked >= maxWalkedForPage
 			if isFull && d.walked > 0 {
 				d.next = position
 				return false
@@ -123,17 +128,13 @@ func (d *pageDraft) add(q *listQuery, k *store.Listed) (position string, _ error
 }
 
 func (d *pageDraft) addName(k wire.PageKey) {
-	d.size += pageKeyBytes
-	if n := len(d.keys); n == 0 || !sharesAllButEnd(d.keys[n-1].Key, k.Key) {
-		d.size += len(k.Key)
+	d.count++
+	if len(d.onDisk) == 0 {
+		d.writer.Add(k)
+		return
 	}
 	d.keys = append(d.keys, k)
-}
-
-// sharesAllButEnd reports whether all but the last few bytes of key begin the key before it.
-func sharesAllButEnd(before, key string) bool {
-	shared := max(len(key)-pageKeyBytes, 0)
-	return len(before) >= shared && before[:shared] == key[:shared]
+	d.size += pageKeyBytes + len(k.Key)
 }
 
 // readForPage completes the keys that need the disk.

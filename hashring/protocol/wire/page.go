@@ -2,6 +2,7 @@ package wire
 
 import (
 	"encoding/binary"
+	"slices"
 	"strings"
 
 	"ringkv/hashring/base/frontcode"
@@ -34,14 +35,14 @@ const (
 	kindWholeRecord
 )
 
-// A PageWriter encodes keys in ascending order.
+// A PageWriter encodes keys in ascending order. The zero value is an empty page.
 type PageWriter struct {
 	c    codec
 	last string
 }
 
-// NewPageWriter returns a PageWriter with room for so many bytes.
-func NewPageWriter(size int) *PageWriter { return &PageWriter{c: codec{buf: make([]byte, 0, size)}} }
+// Grow makes room for so many more bytes.
+func (w *PageWriter) Grow(bytes int) { w.c.buf = slices.Grow(w.c.buf, bytes) }
 
 // Add adds a key.
 func (w *PageWriter) Add(k PageKey) {

@@ -61,7 +61,7 @@ var pageKeys = []PageKey{
 }
 
 func pageOf(keys ...PageKey) []byte {
-	w := NewPageWriter(0)
+	w := new(PageWriter)
 	for _, k := range keys {
 		w.Add(k)
 	}
