@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -21,7 +22,7 @@ import (
 )
 
 // A racedGateway is a stepper whose exports differ. The last one repeats, but app/busy gets a new version each time.
-// Besides names, an export may have these words: UNORDERED for that header, SLOW for a keep-alive, and CUT to break off.
+// Besides names, an export may have these words: SLOW for a keep-alive, and CUT to break off.
 type racedGateway struct {
 	stepper
 	exports []string
@@ -37,9 +38,6 @@ func (g *racedGateway) RoundTrip(r *http.Request) (*http.Response, error) {
 	for name := range strings.FieldsSeq(g.exports[min(g.asked, len(g.exports)-1)]) {
 		if text, isWord := map[string]string{"SLOW": "\n", "CUT": `{"key"`}[name]; isWord {
 			fmt.Fprint(w, text)
-			continue
-		} else if name == "UNORDERED" {
-			w.Header().Set("Ringkv-Unordered", "true")
 			continue
 		}
 		rec := record.Record{Key: "app/" + name, Value: []byte("1"), Version: clitest.Ago(5)}
@@ -69,13 +67,11 @@ func TestAPlanIsRepeatedOnlyAfterATornExport(t *testing.T) {
 		{"-delete", []string{"busy m"}, 1, "2 of 2 keys changed"},
 		{"-delete", []string{"m CUT", "z", "a m z"}, 3, "3 of 3 keys changed"},
 		{"-delete", []string{"CUT", "a m z"}, 2, "3 of 3 keys changed"}, // it starts over, and doesn't resume
-		{"-delete", []string{"SLOW m z", "a m z"}, 2, "3 of 3 keys changed"},
-		{"-delete", []string{"m SLOW z"}, 1, "2 of 2 keys changed"},
-		{"-delete", []string{"UNORDERED m z", "a m z"}, 2, "3 of 3 keys changed"},
-		{"-delete", []string{"UNORDERED m z", "UNORDERED a m z"}, 3, "3 of 3 keys changed"},
-		{"", []string{"UNORDERED busy m"}, 2, "1 of 1 key changed"},
-		{"-delete", []string{"UNORDERED busy m"}, 6, "nothing was changed: the keys can't be read as a snapshot"},
-		{"-delete -dry-run", []string{"UNORDERED busy m"}, 6, "app/busy\tdelete"},
+		{"-delete", []string{"SLOW m SLOW z"}, 1, "2 of 2 keys changed"},
+		{"-delete", []string{"m CUT", "z", "a CUT", "m z", "a m z"}, 5, "3 of 3 keys changed"},
+		{"", slices.Repeat([]string{"busy CUT", "m"}, 2), 4, "1 of 1 key changed"},
+		{"-delete", slices.Repeat([]string{"busy CUT", "m"}, 6), 12, "nothing was changed: the keys can't be read as a snapshot"},
+		{"-delete -dry-run", slices.Repeat([]string{"busy CUT", "m"}, 6), 12, "app/busy\tdelete"},
 	} {
 		g := &racedGateway{stepper: stepper{commits: []string{"200"}}, exports: tt.exports}
 		out, _, err := clitest.PlayOver(t, g, Apply, strings.Fields(tt.flags+" -yes . app")...)
@@ -208,7 +204,7 @@ func TestApplyDoesNotCallAFolderWithNewKeysUpToDate(t *testing.T) {
 	for _, flag := range []string{"-yes", "-dry-run"} {
 		g := new(racedGateway)
 		for n := range 6 {
-			g.exports = append(g.exports, fmt.Sprint("UNORDERED m z", n))
+			g.exports = append(g.exports, "m CUT", fmt.Sprint("z", n))
 		}
 		if _, _, err := clitest.PlayOver(t, g, Apply, flag, "-delete", ".", "app"); err == nil {
 			t.Errorf("apply %s succeeds, although each pass has found a key without a file", flag)

@@ -11,7 +11,6 @@ import (
 
 	"ringkv/gateway/auth/consulacl"
 	"ringkv/gateway/auth/consulacl/acltest"
-	"ringkv/gateway/core/historyquery"
 	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/record"
 )
@@ -85,7 +84,7 @@ func TestAnExportWaitsForAWriteThatMayLose(t *testing.T) {
 			return nil
 		})
 		w := ask(serveFrom(t, source, nil), fmt.Sprintf("GET /at/%d/export", at.Unix()))
-		if took := time.Since(at); w.Code != 200 || took < raceTime || took > historyquery.RaceTime+racePause {
+		if took := time.Since(at); w.Code != 200 || took < raceTime || took > raceTime+racePause {
 			t.Errorf("%d %s, after %v", w.Code, w.Body, took)
 		}
 	})

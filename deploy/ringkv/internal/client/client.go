@@ -153,26 +153,12 @@ func readJSON(resp *http.Response) ([]byte, error) {
 	return text, nil
 }
 
-// FetchLines is Fetch and EachLine, and asks for keep-alives. It counts TornReads.
+// FetchLines is Fetch and EachLine, and asks for keep-alives.
 func (c *Client) FetchLines(ctx context.Context, r Request, do func(line []byte) error) error {
 	resp, err := c.Fetch(ctx, withHeader(r, keepAliveHeader, "true"))
 	if err != nil {
 		return err
 	}
-	// A gateway that has begun with a keep-alive has sent its headers before it knew whether the export is unordered.
-	body := bufio.NewReader(resp.Body)
-	first, err := body.Peek(1)
-	if err != nil && err != io.EOF {
-		_ = resp.Body.Close() // it was only read
-		return Truncated(err)
-	}
-	if string(first) == "\n" || resp.Header.Get(unorderedHeader) != "" {
-		c.NoteTornRead()
-	}
-	resp.Body = struct {
-		io.Reader
-		io.Closer
-	}{body, resp.Body}
 	return EachLine(resp, do)
 }
 

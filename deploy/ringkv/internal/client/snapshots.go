@@ -1,9 +1,6 @@
 package client
 
-// This file counts torn reads: exports that may be no snapshot, and so may show only a part of a transaction.
-
-// unorderedHeader is httpapi.UnorderedHeader, whose package would link the HTTP server.
-const unorderedHeader = "Ringkv-Unordered"
+// This file counts torn reads: those that consist of several snapshots, and so may show only a part of a transaction.
 
 // TornReads returns the number of torn reads so far.
 func (c *Client) TornReads() int64 { return c.tornReads.Load() }
