@@ -61,17 +61,18 @@ func TestConditionalWrites(t *testing.T) {
 					t.Errorf("%s %s with %q turns %+v into %+v", method, key, tt.headers, before, now)
 				}
 				etag := w.Header().Get("ETag")
+				hasNewVersion := etag != "" && etag != tag && strings.Contains(w.Body.String(), strings.Trim(etag, `"`))
+				isFailedPrecondition := func() bool {
+					p := problemIn(t, w)
+					return p.Error == "precondition_failed" && p.Outcome == "none" && !p.Retryable
+				}
 				switch {
 				case !happens && (etag == tag) != (key == "a"):
 					t.Errorf("%s %s with %q: 412 with ETag %q, want that of what is there",
 						method, key, tt.headers, etag)
-				case !happens &&
-					(problemIn(t, w).Error != "precondition_failed" ||
-						problemIn(t, w).Outcome != "none" || problemIn(t, w).Retryable):
+				case !happens && !isFailedPrecondition():
 					t.Errorf("%s %s with %q: %s", method, key, tt.headers, w.Body)
-				case happens && method == "PUT" &&
-					(etag == "" || etag == tag ||
-						!strings.Contains(w.Body.String(), strings.Trim(etag, `"`))):
+				case happens && method == "PUT" && !hasNewVersion:
 					t.Errorf("%s %s with %q: ETag %q, %s, want the new version in both",
 						method, key, tt.headers, etag, w.Body)
 				}

@@ -140,8 +140,9 @@ func (w *Documents) belongs(stored, held *placement.Document) bool {
 	}
 	// A gateway goes back from a cluster that was founded by mistake to the one that has contested it.
 	rivals := w.rivals.Load()
-	return w.o.Memory == nil && rivals != nil && stored.Cluster != "" &&
-		slices.ContainsFunc(*rivals, func(m placement.Member) bool { return stored.Has(m.ID, m.Disk) }) &&
+	hasContested := rivals != nil && stored.Cluster != "" &&
+		slices.ContainsFunc(*rivals, func(m placement.Member) bool { return stored.Has(m.ID, m.Disk) })
+	return w.o.Memory == nil && hasContested &&
 		(!stored.Founded.After(held.Founded) || placement.OfOtherService(held.Cluster, w.o.Service))
 }
 

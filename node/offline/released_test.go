@@ -123,9 +123,8 @@ func compare(t *testing.T, got map[string]record.Record, want map[string]expecta
 		case !there:
 			t.Errorf("%q is missing", key)
 		case !bytes.Equal(rec.Value, w.Value) || rec.Type != w.Type || rec.Flags != w.Flags ||
-			rec.Known().String() != w.Version || (rec.Expires > 0) != (w.TTL > 0) ||
-			w.Expires != 0 && rec.Expires != w.Expires ||
-			rec.Holder() != w.Session || rec.LockIndex() != w.LockIndex:
+			rec.Known().String() != w.Version || rec.Holder() != w.Session || rec.LockIndex() != w.LockIndex,
+			(rec.Expires > 0) != (w.TTL > 0) || (w.Expires != 0 && rec.Expires != w.Expires):
 			t.Errorf("%.40q = %.200v, want %.200v", key, rec, *w)
 		}
 	}

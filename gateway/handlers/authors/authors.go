@@ -70,10 +70,11 @@ func (n *Notes) addAuthor(w http.ResponseWriter, r *http.Request) *author {
 // an operator's commands, may copy values that somebody else has written.
 func changesKeys(r *http.Request) bool {
 	path := r.URL.Path
-	return r.Method != http.MethodGet && r.Method != http.MethodHead &&
-		(strings.HasPrefix(path, "/kv/") || strings.HasPrefix(path, "/v1/kv/") ||
-			path == "/v1/txn" || path == "/import" || strings.HasPrefix(path, "/undo/") ||
-			strings.HasPrefix(path, "/apply/") || strings.HasPrefix(path, "/mirrors/"))
+	isRead := r.Method == http.MethodGet || r.Method == http.MethodHead
+	isRouteOfKeys := strings.HasPrefix(path, "/kv/") || strings.HasPrefix(path, "/v1/kv/") ||
+		path == "/v1/txn" || path == "/import" || strings.HasPrefix(path, "/undo/") ||
+		strings.HasPrefix(path, "/apply/") || strings.HasPrefix(path, "/mirrors/")
+	return isRouteOfKeys && !isRead
 }
 
 type client struct{ address, token, reason string }

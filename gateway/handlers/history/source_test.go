@@ -78,9 +78,9 @@ func (f *fake) changes(q asof.Query) ([]asof.Line, *asof.Place, error) {
 		replaced := i+1 < len(f.lines) && f.lines[i+1].Key == l.Key &&
 			!f.lines[i+1].Version.After(q.From)
 		place := asof.Place{Key: l.Key, Version: record.Later(l.Version, q.From)}
-		if q.Key != "" && l.Key != q.Key || !strings.HasPrefix(l.Key, q.Prefix) || replaced ||
-			l.Version.After(q.To) || place.Key < q.After.Key ||
-			place.Key == q.After.Key && !place.Version.After(q.After.Version) {
+		isOtherKey := (q.Key != "" && l.Key != q.Key) || !strings.HasPrefix(l.Key, q.Prefix)
+		isOnEarlierPage := place.Key < q.After.Key || (place.Key == q.After.Key && !place.Version.After(q.After.Version))
+		if isOtherKey || replaced || l.Version.After(q.To) || isOnEarlierPage {
 			continue
 		}
 		l.Size = len(l.Value)

@@ -46,9 +46,11 @@ func (o *Options) endPins(w http.ResponseWriter, r *http.Request, _ authz.Client
 // checkLockLeftInConsul refuses a move back to Consul that would take a lock from a session which acquired it in
 // Consul while -consul-keys still pinned the key there. Either store may lack the key.
 func (m *mover) checkLockLeftInConsul(inConsul *consul.KVPair, inRingkv *record.Record) error {
-	if inConsul == nil || inConsul.Session == "" || ownership.IsMoversLock(inConsul) ||
-		inRingkv != nil && strings.EqualFold(inConsul.Session, inRingkv.Holder()) ||
-		!m.Current().LeftInConsul(inConsul.Key) {
+	if inConsul == nil || inConsul.Session == "" || ownership.IsMoversLock(inConsul) {
+		return nil
+	}
+	hasSameHolder := inRingkv != nil && strings.EqualFold(inConsul.Session, inRingkv.Holder())
+	if hasSameHolder || !m.Current().LeftInConsul(inConsul.Key) {
 		return nil
 	}
 	return refuseKey("the lock %s is still held in Consul, where -consul-keys kept it: stop its holder, or delete the "+

@@ -110,9 +110,10 @@ func (c *Collector) covers(key string) bool {
 
 // beyondEnd reports whether e and all later entries are irrelevant to this page.
 func (c *Collector) beyondEnd(e *Entry) bool {
-	return c.next != nil && c.Place(e.Line).Compare(*c.next) > 0 ||
-		e.Key > cmp.Or(c.Key, c.Prefix) && !c.covers(e.Key) ||
-		c.keys != nil && e.Key > c.keys[len(c.keys)-1]
+	isOnLaterPage := c.next != nil && c.Place(e.Line).Compare(*c.next) > 0
+	isPastPrefix := e.Key > cmp.Or(c.Key, c.Prefix) && !c.covers(e.Key)
+	isPastKeys := c.keys != nil && e.Key > c.keys[len(c.keys)-1]
+	return isOnLaterPage || isPastPrefix || isPastKeys
 }
 
 // skip returns the place to which a search may seek after e. That is e itself, unless e is up to
