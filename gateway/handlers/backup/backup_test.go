@@ -2,6 +2,7 @@ package backup
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -354,4 +355,29 @@ func TestALongExportIsReadIntoMemoryDuringAnUpgrade(t *testing.T) {
 	if code, got := serve(r, "GET /export?after=e", ""); code != http.StatusOK || got != want || strings.Count(got, "\n") != 11 {
 		t.Errorf("the export is %d %.200s", code, got)
 	}
+}
+
+// releasedOwners has all keys in Consul from its second answer on.
+type releasedOwners struct {
+	httpapi.Owners
+	isReleased atomic.Bool
+}
+
+func (o *releasedOwners) InConsul(context.Context, string) ([]string, error) {
+	if o.isReleased.Swap(true) {
+		return []string{""}, nil
+	}
+	return nil, nil
+}
+
+// Pages that are read after the release lack their keys.
+func TestAShortExportFailsAtARelease(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRouter(t, newStore(t, record.Record{Key: "k", Value: []byte("v")}))
+		r.(*httpapi.Router).Owners = new(releasedOwners)
+		time.Sleep(time.Second) // so that one round suffices
+		if code, body := serve(r, "GET /export", ""); code != http.StatusServiceUnavailable || !strings.Contains(body, "have moved") {
+			t.Errorf("the export is %d %s", code, body)
+		}
+	})
 }
