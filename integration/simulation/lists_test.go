@@ -46,7 +46,7 @@ func (w *world) list(t *target, user int, taken string, limit int, kind listKind
 	case kind == separated:
 		keys, err = listAll(t.by.ctx, t.co, limit, coordinator.ReadOptions{Separator: w.plan.separator()})
 	case kind == ofSnapshot:
-		keys, err = w.listSnapshot(t, allKeys, min(limit, 2), 30*time.Millisecond)
+		keys, err = w.listSnapshot(t, allKeys, min(limit, 2), 10*time.Millisecond)
 	default:
 		keys, err = listAll(t.by.ctx, t.co, limit, coordinator.ReadOptions{Values: true})
 	}

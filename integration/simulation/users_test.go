@@ -118,7 +118,7 @@ func (w *world) operateThrough(t *target, rng *rand.Rand, user, n int, key strin
 	case what < mix.deletes+mix.swaps+mix.puts:
 		w.put(t, user, key, oracle.MakeValue(key, user, n, 0))
 	case rng.IntN(4) == 0:
-		w.list(t, user, key, 1+rng.IntN(len(w.plan.keys)), pick(rng, paged, paged, cached, separated, ofSnapshot, ofSnapshot))
+		w.list(t, user, key, 1+rng.IntN(len(w.plan.keys)), pick(rng, paged, paged, cached, separated, ofSnapshot))
 	default:
 		w.get(t, user, key)
 	}
