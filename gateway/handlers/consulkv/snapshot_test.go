@@ -139,6 +139,25 @@ func TestAQuietPageEndsThoughTheNodesAgesSayNothing(t *testing.T) {
 	})
 }
 
+// The folder cache repeats its scans like this if the nodes have lost their feeds, and keep no snapshots.
+func TestRepeatedScansEndThoughTheNodesAgesSayNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := clustertest.NewStore(t)
+		putAhead(t, f, "app/k")
+		passes := 0
+		err := coordinator.UntilQuiet(t.Context(), func(p *coordinator.Pass) (bool, error) {
+			passes++
+			f.Fill("other")
+			opt := coordinator.FollowOptions{ReadOptions: coordinator.ReadOptions{Pass: p}}
+			_, err := f.Scan(t.Context(), "app/", opt, func([]coordinator.Entry, string) (bool, error) { return false, nil })
+			return p.IsQuiet(), err
+		})
+		if err != nil || passes != 3 {
+			t.Errorf("the scans end after %d passes (%v), want 3", passes, err)
+		}
+	})
+}
+
 // putAhead writes a key through a gateway whose clock is ahead.
 func putAhead(t *testing.T, f *clustertest.Store, key string) {
 	t.Helper()
