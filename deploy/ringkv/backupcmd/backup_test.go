@@ -2,6 +2,8 @@
 
 package backupcmd
 
+//lint:file-ignore SA1019 age deprecates X25519 keys, but most users have such keys, and their backups must go on.
+
 import (
 	"bytes"
 	"context"

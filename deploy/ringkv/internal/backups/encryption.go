@@ -1,5 +1,7 @@
 package backups
 
+//lint:file-ignore SA1019 age deprecates X25519 keys, but most users have such keys, and their backups must go on.
+
 import (
 	"bufio"
 	"encoding/base64"

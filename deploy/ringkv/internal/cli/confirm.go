@@ -13,7 +13,7 @@ import (
 
 // This file asks the user before a command changes many keys. The question lists every consequence, and a yes does no
 // more than what was listed. A question may stay open for hours, so a command either makes each write conditional on what
-// it has shown, as package plan does, or uses AskAndRecheck. questions_test.go has a row for each command.
+// it has shown, as package plan does, or uses AskAndRecheck. A test of package main has a row for each command.
 //
 // -yes only skips the question. If a plan names a harm beyond the command's purpose that can't be undone, such as a second
 // holder of a lock, the command stops unless a flag accepts that harm, whether or not it asks.

@@ -59,7 +59,7 @@ func (c Command) NewFlags(p Program) (*Flags, RunFunc) {
 	return flags, c.withEnding(flags, run)
 }
 
-// DryRunVar defines -dry-run. With that flag, a command that writes ends as one that reads.
+// DryRunVar defines -dry-run. With that flag, a command doesn't have to run to its end as one that writes.
 func (f *Flags) DryRunVar(to *bool, usage string) {
 	f.dryRun = to
 	f.BoolVar(to, "dry-run", false, usage)

@@ -18,7 +18,7 @@ import (
 )
 
 // This file has the guards of apply, rm -r, cp, mv and edit. A command proposes what keys should hold, and
-// GuardedPlan.prepare decides what of that may happen. The guards from settle on are in package plan:
+// GuardedPlan.PrepareFrom decides what of that may happen. The guards from settle on are in package plan:
 //
 //	a token that reads only a part of a folder     the export refuses it
 //	ringkv's hidden keys                           the export leaves them out
@@ -36,7 +36,7 @@ import (
 //	a key that changes after the plan              the version in each change, and Client.Commit
 //	another key of apply's folder that does        RestOfFolder
 //
-// undo restores records that only the gateway reads, so it shares the plan and WhyLocked, and not prepare.
+// undo restores records that only the gateway reads, so it shares the plan and WhyLocked, and not PrepareFrom.
 
 // A Proposal is what a command wants to do to one key.
 type Proposal struct {

@@ -15,7 +15,7 @@ const (
 	HolderStays      = "With -replace, a locked key gets the new value and stays locked"
 )
 
-// UndoWords returns the first words of the undo of the command with these flags.
+// UndoWords returns the first words of the undo of a command. includeLocked says that the command changes locked keys.
 func UndoWords(flags *cli.Flags, includeLocked bool) []string {
 	if includeLocked {
 		return append(flags.NextCommand("undo"), "-include-locked")
