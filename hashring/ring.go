@@ -156,8 +156,8 @@ func (w *walker) walk(slot int) []int {
 			m := int(w.circle[(start+i)%len(w.circle)] % (1 << memberBits))
 			here := &inZone[w.zones.of[m]]
 			last := *here == w.zones.most-1
-			if w.room[m] <= 0 && !full || slices.Contains(w.found, m) ||
-				*here == w.zones.most || last && largest == 0 {
+			if (w.room[m] <= 0 && !full) || slices.Contains(w.found, m) ||
+				*here == w.zones.most || (last && largest == 0) {
 				continue
 			}
 			w.found = append(w.found, m)

@@ -78,7 +78,7 @@ func layerOf(dir string) int {
 		return slices.Index(layers, "integration")
 	}
 	return slices.IndexFunc(layers, func(layer string) bool {
-		return dir == layer || layer != "gateway" && layer != "hashring" && strings.HasPrefix(dir, layer+"/")
+		return dir == layer || (layer != "gateway" && layer != "hashring" && strings.HasPrefix(dir, layer+"/"))
 	})
 }
 

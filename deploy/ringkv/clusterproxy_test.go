@@ -48,7 +48,7 @@ func TestNoCommandBelievesThe404OfAProxy(t *testing.T) {
 				right := strings.Contains(said, "a proxy without a healthy gateway")
 				if status == 0 { // the work was done, and only a last request for a note or for advice has failed
 					right = strings.Contains(out, "2 of 2 keys") || strings.Contains(out, "1 of 1 key") ||
-						right && (words[0] == "backup" || words[0] == "status") || words[0] == "status" && passed == 1
+						(right && (words[0] == "backup" || words[0] == "status")) || (words[0] == "status" && passed == 1)
 				}
 				if !right || strings.Contains(said, "this is a node") || strings.Contains(said, "can't export") {
 					t.Errorf("ringkv %s, with 404 after %d requests: exit status %d\n%s%s",

@@ -111,9 +111,9 @@ func candidates(ctx context.Context, p cli.Program, words []string, current stri
 		}, current)
 	case c.Name == "mirror" && name == "DEST":
 		return folderNames(ctx, flags.Connect, current)
-	case (name == "KEY" || name == "SOURCE" || name == "DEST" || name == "PREFIX" && c.Name != "apply") && !flags.Given("data"):
+	case (name == "KEY" || name == "SOURCE" || name == "DEST" || (name == "PREFIX" && c.Name != "apply")) && !flags.Given("data"):
 		return keyNames(ctx, flags.Connect, current)
-	case name == "FOLDER" || name == "PREFIX" && c.Name == "apply":
+	case name == "FOLDER" || (name == "PREFIX" && c.Name == "apply"):
 		return folderNames(ctx, flags.Connect, current)
 	case (name == "VALUE" || name == "FILE") && strings.HasPrefix(current, "@"):
 		return markedFiles(current), nil

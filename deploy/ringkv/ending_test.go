@@ -175,7 +175,7 @@ func TestAllCommandsTellNoFromNoAnswer(t *testing.T) {
 		}
 		for _, args := range r.no {
 			for flags, want := range map[string]int{"": 1, "-exit-if-no 10 ": 10, "-q -exit-if-no 0 ": 0} {
-				if got, errs := r.run(io.Discard, flags+args); got != want || want == 0 && errs != "" {
+				if got, errs := r.run(io.Discard, flags+args); got != want || (want == 0 && errs != "") {
 					t.Errorf("%s %s: status %d, want %d: %s", r.command.Name, flags+args, got, want, errs)
 				}
 			}
@@ -206,12 +206,12 @@ func TestAllCommandsCanBeQuiet(t *testing.T) {
 		}
 		status, errs := r.run(&out, "-q "+r.succeeds)
 		warnsOfCopies := r.command.Name == "adopt" || r.command.Name == "erase" // such as those that Consul keeps
-		if status != 0 || errs != "" && !warnsOfCopies || strings.Contains(errs, "through the gateway") {
+		if status != 0 || (errs != "" && !warnsOfCopies) || strings.Contains(errs, "through the gateway") {
 			t.Errorf("%s -q: status %d: %s", r.command.Name, status, errs)
 		}
 		rest := undoCommandLine.ReplaceAllString(out.String(), "")
 		hasResult := !r.command.Writes && !slices.Contains([]string{"grep", "readers", "rollouts"}, r.command.Name)
-		if (rest != "") != hasResult || r.command.Writes && !r.isDone() {
+		if (rest != "") != hasResult || (r.command.Writes && !r.isDone()) {
 			t.Errorf("%s -q hasn't done its job, or prints %q", r.command.Name, rest)
 		}
 		if r.undoable {

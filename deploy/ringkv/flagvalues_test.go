@@ -34,7 +34,7 @@ func TestRepeatedFlagsOfCommands(t *testing.T) {
 	} {
 		_, err := clitest.Start(t, append(strings.Fields(line), "-gateway", "localhost:1"), io.Discard)
 		got := said() + fmt.Sprint(err)
-		if !strings.Contains(got, want) || want == fine && got != fine {
+		if !strings.Contains(got, want) || (want == fine && got != fine) {
 			t.Errorf("ringkv %s: %q, want %q", line, got, want)
 		}
 	}

@@ -53,7 +53,7 @@ func TestAllHelpFitsATerminal(t *testing.T) {
 				}
 			}
 			hasAllWords := slices.Equal(strings.Fields(strings.ReplaceAll(text, "\\\n", "")), strings.Fields(piped.String()))
-			if !hasAllWords || width == 100 && text != piped.String() {
+			if !hasAllWords || (width == 100 && text != piped.String()) {
 				t.Errorf("on %d columns, %s -h prints\n%s\nand a pipe gets\n%s", width, topic, text, &piped)
 			}
 		}

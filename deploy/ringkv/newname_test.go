@@ -51,7 +51,7 @@ func TestAllCommandsCheckNewNames(t *testing.T) {
 	forAllCommands(t, func(t *testing.T, r sampleRun) {
 		for _, tt := range cases {
 			isPut := r.command.Name == "put"
-			if r.newName == nil || tt.EmptyValue || !isPut && tt.Verdict == "warn" && tt.Name == cli.AsFolder(tt.Name) {
+			if r.newName == nil || tt.EmptyValue || (!isPut && tt.Verdict == "warn" && tt.Name == cli.AsFolder(tt.Name)) {
 				continue // cp and mv put their key into such a folder
 			}
 			r.Put("/kv/source", "", []byte("v"))

@@ -147,7 +147,7 @@ func TestAllTablesFitANarrowTerminal(t *testing.T) {
 						mayWrap := sentence.MatchString(line) || wholeKey.MatchString(line)
 						isTooWide := uniseg.StringWidth(line) > width && !mayWrap
 						hasCutKey := strings.Contains(line, "config/p") && !strings.Contains(line, folder)
-						if isTooWide || hasCutKey && cmd.Name != "top" || strings.ContainsFunc(line, output.IsInvisible) {
+						if isTooWide || (hasCutKey && cmd.Name != "top") || strings.ContainsFunc(line, output.IsInvisible) {
 							t.Errorf("%s prints on %d columns: %q", cmd.Name, width, line)
 						}
 					}

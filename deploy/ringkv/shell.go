@@ -43,7 +43,7 @@ func splitShellLine(text string) (l shellLine) {
 			if inWord && !l.redirected {
 				l.words = append(l.words, l.current)
 			}
-			l.redirected = c == '<' || c == '>' || l.redirected && !inWord
+			l.redirected = c == '<' || c == '>' || (l.redirected && !inWord)
 			l.current, inWord = "", false
 		default:
 			l.current, inWord = l.current+string([]byte{c}), true
@@ -103,7 +103,7 @@ func markedFiles(word string) (found []string) {
 	entries, _ := os.ReadDir(dir + ".") // what can't be read isn't offered
 	for _, entry := range entries {
 		name := dir + entry.Name()
-		if !strings.HasPrefix(entry.Name(), base) || base == "" && entry.Name()[0] == '.' {
+		if !strings.HasPrefix(entry.Name(), base) || (base == "" && entry.Name()[0] == '.') {
 			continue
 		}
 		if info, err := os.Stat(name); err == nil && info.IsDir() {

@@ -38,7 +38,7 @@ func (c *Client) watch(ctx context.Context, name string, changed func(map[string
 			return err
 		}
 		// A change of the token's rights comes as a reset. Deletions that empty the copy are no error.
-		if len(keys) == 0 && (isFirst || isReset && filtered) {
+		if len(keys) == 0 && (isFirst || (isReset && filtered)) {
 			if err := c.checkEmpty(ctx, name, Page{Filtered: filtered}); err != nil {
 				return err
 			}

@@ -39,7 +39,7 @@ func FuzzKey(f *testing.F) {
 				t.Fatalf("request for %q: %v", key, err)
 			}
 			got, problem := PathKey(r, kvPrefix)
-			if (problem == nil) != (bad == nil) || problem == nil && got != key {
+			if (problem == nil) != (bad == nil) || (problem == nil && got != key) {
 				t.Fatalf("PathKey of %q = %q, %v, want the key again, or %v",
 					path, got, problem, bad)
 			}
@@ -141,8 +141,8 @@ func FuzzServer(f *testing.F) {
 			}
 			problem := resp.Header.Get("Content-Type") == "application/problem+json" &&
 				json.Valid(body) && len(body) < 1024
-			if resp.StatusCode >= 500 && resp.StatusCode != 501 && resp.StatusCode != 503 &&
-				resp.StatusCode != 505 || resp.StatusCode >= 400 && !problem {
+			if (resp.StatusCode >= 500 && resp.StatusCode != 501 && resp.StatusCode != 503 &&
+				resp.StatusCode != 505) || (resp.StatusCode >= 400 && !problem) {
 				t.Fatalf("answer to %q = %d %q", request, resp.StatusCode, body)
 			}
 		}

@@ -45,7 +45,7 @@ func (l *tagList) matches(r *record.Record, weakly bool, forms ...string) bool {
 	}
 	return slices.ContainsFunc(forms, func(form string) bool {
 		etag := entityTag(r.Known(), form)
-		return slices.Contains(l.tags, etag) || weakly && slices.Contains(l.tags, "W/"+etag)
+		return slices.Contains(l.tags, etag) || (weakly && slices.Contains(l.tags, "W/"+etag))
 	})
 }
 

@@ -144,8 +144,8 @@ func TestZippedValues(t *testing.T) {
 		h := newTestRouter(t, store, Limits{MaxValue: most, MaxInflight: 2 * most})
 		w := do(h, "PUT /kv/a", &tt.body, "Content-Encoding: "+tt.coding)
 		stored := store.Held("a")
-		if w.Code != tt.code || tt.code == 200 && string(stored.Value) != tt.want ||
-			tt.code != 200 && !strings.Contains(problemIn(t, w).Detail, tt.want) {
+		if w.Code != tt.code || (tt.code == 200 && string(stored.Value) != tt.want) ||
+			(tt.code != 200 && !strings.Contains(problemIn(t, w).Detail, tt.want)) {
 			t.Errorf("%s: PUT = %d %s, stored %.20q, want %d %.20q",
 				name, w.Code, w.Body, stored.Value, tt.code, tt.want)
 		}

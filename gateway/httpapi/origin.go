@@ -151,5 +151,5 @@ func TypedByHand(r *http.Request) bool {
 	}
 	host := hostOf(r.Host)
 	ip, err := netip.ParseAddr(host)
-	return strings.EqualFold(host, "localhost") || err == nil && ip.Unmap().IsLoopback()
+	return strings.EqualFold(host, "localhost") || (err == nil && ip.Unmap().IsLoopback())
 }

@@ -111,7 +111,7 @@ func TestAHealthPageKeepsTheAdviceOfALongReason(t *testing.T) {
 		text := HealthPage{State: Starting, Reason: reason, Lines: []string{reason}}.text()
 		first, _, _ := strings.Cut(text, "\n")
 		hasBothEnds := strings.HasPrefix(first, "cause é") && strings.HasSuffix(first, "é: what to do")
-		if !hasBothEnds || len(text) > maxHealth || len(reason) <= maxReason && first != reason {
+		if !hasBothEnds || len(text) > maxHealth || (len(reason) <= maxReason && first != reason) {
 			t.Errorf("a reason of %d bytes makes a page of %d: %s", len(reason), len(text), text)
 		}
 	}

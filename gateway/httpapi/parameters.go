@@ -40,7 +40,7 @@ func CheckWriteParameters(r *http.Request, prefix string, takes ...string) (warn
 		if decoded, err := url.QueryUnescape(name); err == nil {
 			name = decoded
 		}
-		if name == "" || name == "token" || name == "key" && keyInQuery || slices.Contains(takes, name) {
+		if name == "" || name == "token" || (name == "key" && keyInQuery) || slices.Contains(takes, name) {
 			continue
 		}
 		switch folded := foldName(name); {

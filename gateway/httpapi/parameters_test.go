@@ -47,8 +47,8 @@ func TestParametersOfWrites(t *testing.T) {
 		writes := countWrites(store)
 		w := do(h, c.line, body)
 		warnings := strings.Join(w.Header().Values(keyname.WarningHeader), "|")
-		if c.status == http.StatusOK && (w.Code != c.status || warnings != c.want || writes.Load() != 1) ||
-			c.status != http.StatusOK && (w.Code != c.status || !strings.Contains(w.Body.String(), c.want) || writes.Load() != 0) {
+		if (c.status == http.StatusOK && (w.Code != c.status || warnings != c.want || writes.Load() != 1)) ||
+			(c.status != http.StatusOK && (w.Code != c.status || !strings.Contains(w.Body.String(), c.want) || writes.Load() != 0)) {
 			t.Errorf("%s = %d %s, with %d writes and the warnings %q. Want %d %s",
 				c.line, w.Code, w.Body, writes.Load(), warnings, c.status, c.want)
 		}

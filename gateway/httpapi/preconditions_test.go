@@ -56,7 +56,7 @@ func TestConditionalWrites(t *testing.T) {
 					continue
 				}
 				now := store.Held(key)
-				changed := now.Exists() != before.Exists() || now.Exists() && now.Known() != before.Known()
+				changed := now.Exists() != before.Exists() || (now.Exists() && now.Known() != before.Known())
 				if changed != (happens && (method == "PUT" || before.Exists())) {
 					t.Errorf("%s %s with %q turns %+v into %+v", method, key, tt.headers, before, now)
 				}
@@ -119,8 +119,8 @@ func TestVersionIsTheOneThatClientsKnow(t *testing.T) {
 		}
 		for _, line := range []string{"GET /kv/a", "HEAD /kv/a", "GET /kv/a?raw"} {
 			w := do(h, line, nil)
-			if !strings.HasPrefix(w.Header().Get("ETag"), `"`+versionA) || line == "GET /kv/a" &&
-				!strings.Contains(w.Body.String(), `"version":"`+versionA+`"`) {
+			if !strings.HasPrefix(w.Header().Get("ETag"), `"`+versionA) || (line == "GET /kv/a" &&
+				!strings.Contains(w.Body.String(), `"version":"`+versionA+`"`)) {
 				t.Errorf("%s: ETag %s, want %s everywhere", line, w.Header().Get("ETag"), versionA)
 			}
 		}

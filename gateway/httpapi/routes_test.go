@@ -114,7 +114,7 @@ func TestPathsAreTakenAsTheyWereSent(t *testing.T) {
 		case resp.StatusCode == 404 && strings.Contains(got, `"error":"`+tt.want+`"`):
 			got = tt.want
 		}
-		if err != nil || resp.StatusCode != tt.code || method != "HEAD" && got != tt.want {
+		if err != nil || resp.StatusCode != tt.code || (method != "HEAD" && got != tt.want) {
 			t.Errorf("%s = %d %q (%v), want %d %q", tt.line, resp.StatusCode, got, err, tt.code,
 				tt.want)
 		}

@@ -314,7 +314,7 @@ func TestAbortedWritesStoreNothing(t *testing.T) {
 		t.Errorf("%d writes, want %d", got, writers/2)
 	}
 	for i := range writers {
-		if r := store.Held(fmt.Sprint(i)); r.Exists() != (i%2 == 1) || r.Exists() && string(r.Value) != value {
+		if r := store.Held(fmt.Sprint(i)); r.Exists() != (i%2 == 1) || (r.Exists() && string(r.Value) != value) {
 			t.Errorf("writer %d has stored %d bytes of %d", i, len(r.Value), len(value))
 		}
 	}
@@ -371,7 +371,7 @@ func TestTimeForStreams(t *testing.T) {
 		h.Open.Get("/stream", func(w http.ResponseWriter, _ *http.Request) error {
 			for i := range 3 {
 				_, err := io.WriteString(w, "piece")
-				if left := time.Until(stream.write); i > 0 && left < streamTime || err != nil {
+				if left := time.Until(stream.write); (i > 0 && left < streamTime) || err != nil {
 					t.Errorf("piece %d has %v left (%v), want %v", i, left, err, streamTime)
 				}
 				time.Sleep(time.Hour)

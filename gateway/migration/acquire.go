@@ -56,7 +56,7 @@ func acquisition(op *consul.KVTxnOp) (session string, acquires bool) {
 
 // checkFormerPins looks for a holder in the store that doesn't own key, if the key matches a former pin.
 func (m *Migration) checkFormerPins(r *http.Request, view *ownership.View, key, session string) error {
-	if !view.LeftInConsul(key) && !view.LeftInRingkv(key) || len(key) > httpapi.MaxKey {
+	if (!view.LeftInConsul(key) && !view.LeftInRingkv(key)) || len(key) > httpapi.MaxKey {
 		return nil
 	}
 	if err := m.router.May(r, authz.Write, key); err != nil && httpapi.ProblemOf(err).Outcome == httpapi.Forbidden {
@@ -113,7 +113,7 @@ func (m *Migration) checkFreeInRingkv(r *http.Request, key, session string) erro
 		return httpapi.WithoutEffect("can't tell whether this lock is still held in ringkv: ", err)
 	}
 	held, err := m.isHeldByOther(r.Context(), rec.Value, rec.Holder(), session)
-	if held || session != "" && rec.Delayed(m.router.Now()) {
+	if held || (session != "" && rec.Delayed(m.router.Now())) {
 		return httpapi.NotReadyf("this lock was acquired in ringkv before -consul-keys named it: stop its holders, and try " +
 			"again when their sessions and lock delays have ended")
 	}
@@ -157,7 +157,7 @@ func (m *Migration) readLeftInConsul(r *http.Request, key string) (consul.KVPair
 	} else {
 		pair, err = m.agentFor(r).Get(r.Context(), key)
 	}
-	isDenied := errors.Is(err, consulapi.ErrHidden) || err != nil && httpapi.ProblemOf(err).Outcome == httpapi.Forbidden
+	isDenied := errors.Is(err, consulapi.ErrHidden) || (err != nil && httpapi.ProblemOf(err).Outcome == httpapi.Forbidden)
 	if !isDenied {
 		return *cmp.Or(pair, new(consul.KVPair)), err
 	}

@@ -226,7 +226,7 @@ func (c *fakeConsul) serve(w http.ResponseWriter, r *http.Request) {
 		var pairs []consul.KVPair
 		var names []string
 		for _, k := range slices.Sorted(maps.Keys(c.pairs)) {
-			if k == key || strings.HasPrefix(k, key) && (query.Has("recurse") || query.Has("keys")) {
+			if k == key || (strings.HasPrefix(k, key) && (query.Has("recurse") || query.Has("keys"))) {
 				name, _ := wire.Subfolder(k, key, query.Get("separator"))
 				pairs, names = append(pairs, c.pairs[k]), append(names, name)
 			}
@@ -316,7 +316,7 @@ func (c *fakeConsul) txn(ops consul.TxnOps) (result consul.TxnResponse) {
 			continue
 		case consul.KVDelete, consul.KVDeleteCAS, consul.KVDeleteTree:
 			for key := range c.pairs {
-				if key == op.Key || op.Verb == consul.KVDeleteTree && strings.HasPrefix(key, op.Key) {
+				if key == op.Key || (op.Verb == consul.KVDeleteTree && strings.HasPrefix(key, op.Key)) {
 					delete(c.pairs, key)
 					c.written[key] = c.index
 				}

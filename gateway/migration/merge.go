@@ -210,7 +210,7 @@ func (l *mergedList) send(w http.ResponseWriter, after string, ours, theirs *sid
 			}
 		}
 		first := theirs
-		if theirs.ended || !ours.ended && ours.name < theirs.name {
+		if theirs.ended || (!ours.ended && ours.name < theirs.name) {
 			first = ours
 		}
 		if first.ended {

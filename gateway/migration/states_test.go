@@ -202,7 +202,7 @@ func explore(t *testing.T, steps []scenarioStep, limit int, visit func(*scenario
 				}
 			}
 			state := sc.state()
-			hasRoom := len(sequence) < limit || len(sequence) == limit && state.folder == folderUnknown
+			hasRoom := len(sequence) < limit || (len(sequence) == limit && state.folder == folderUnknown)
 			for _, step := range steps {
 				if hasRoom && step.isPossible(sc, state) {
 					next = append(next, step)
@@ -283,7 +283,7 @@ func (sc *scenario) moveWithCopy(to string) bool {
 	before := sc.visible()
 	c := sc.flagged.send("POST /folders?folder=app/&replace&to=" + to)
 	isRefusedForLock := c.Code == http.StatusConflict && sc.lockStore != ""
-	if after := sc.visible(); after != before || c.Code != http.StatusOK && !isRefusedForLock {
+	if after := sc.visible(); after != before || (c.Code != http.StatusOK && !isRefusedForLock) {
 		sc.t.Errorf("%s: %s = %d %s. Clients saw %s before, and see %s", sc, c.line, c.Code, c.Body, before, after)
 	}
 	if c.Code == http.StatusOK && sc.lockStore != "" {

@@ -27,7 +27,7 @@ func TestParseFolders(t *testing.T) {
 		".ringkv/":               "never moves",
 	} {
 		folders, err := migration.ParseFolders(strings.Split(flag, ","))
-		if err == nil && folders.String() != want || err != nil && !strings.Contains(err.Error(), want) {
+		if (err == nil && folders.String() != want) || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("migration.ParseFolders(%q) = %q, %v, want %q", flag, folders, err, want)
 		}
 	}

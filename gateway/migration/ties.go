@@ -38,7 +38,7 @@ func widenTies(t ownership.Ties, ops consul.TxnOps) (more ownership.Ties) {
 			folder, known = root+"/", true
 		}
 		for _, other := range ops {
-			if other.KV == nil || !consulapi.IsTree(other.KV) && ownership.FolderOf(other.KV.Key) == ownership.FolderOf(lock) {
+			if other.KV == nil || (!consulapi.IsTree(other.KV) && ownership.FolderOf(other.KV.Key) == ownership.FolderOf(lock)) {
 				continue // no tie is needed, since a move never separates keys of the same folder
 			} else if !known {
 				folder, known = other.KV.Key, true

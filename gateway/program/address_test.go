@@ -40,7 +40,7 @@ func TestAProgramEndsOnlyIfItsAddressWasReplaced(t *testing.T) {
 				}
 				return addrs, nil
 			})
-			if (err != nil) != tt.ends || err != nil && !strings.Contains(err.Error(), "from 10.0.0.1 to 10.0.0.2") {
+			if (err != nil) != tt.ends || (err != nil && !strings.Contains(err.Error(), "from 10.0.0.1 to 10.0.0.2")) {
 				t.Errorf("%s: %v, want an error that names both addresses: %v", tt.name, err, tt.ends)
 			}
 		})
@@ -60,7 +60,7 @@ func TestANodeEndsIfTheMachineHasReplacedItsNamedAddress(t *testing.T) {
 				}
 				return []machine.Address{{IP: netip.MustParseAddr(ip), Interface: "eth0"}}, nil
 			})
-			if (err != nil) != ends || ends && !strings.Contains(err.Error(), "correct -advertise or -addr") {
+			if (err != nil) != ends || (ends && !strings.Contains(err.Error(), "correct -advertise or -addr")) {
 				t.Errorf("with the address %s: %v, want an error that names the flags: %v", named, err, ends)
 			}
 		})

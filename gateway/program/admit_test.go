@@ -94,7 +94,7 @@ func TestWhichPeersWithoutAKeyAreAdmitted(t *testing.T) {
 				consul.isDown.Store(tt.consul == "down")
 			}
 			_, err := startAdmitting(t, tt.trust, consul).Admit(handshakeFrom(tt.from))
-			if (err == nil) != (tt.advice == admitted) || err != nil && !strings.Contains(err.Error(), tt.advice) {
+			if (err == nil) != (tt.advice == admitted) || (err != nil && !strings.Contains(err.Error(), tt.advice)) {
 				t.Errorf("%+v: Admit = %v", tt, err)
 			}
 		})

@@ -44,7 +44,7 @@ func TestOnlyRegisteredNodesAreAsked(t *testing.T) {
 	for _, snapshot := range []*placement.Snapshot{nil, {}, {Members: []placement.Member{{Addr: addr}}}, {}} {
 		p.Source.Members.Publish(snapshot)
 		conn, err := p.Dial(t.Context(), addr)
-		if named = named || snapshot != nil && len(snapshot.Members) > 0; (err == nil) != named {
+		if named = named || (snapshot != nil && len(snapshot.Members) > 0); (err == nil) != named {
 			t.Errorf("with %+v: %v, want a connection: %v", snapshot, err, named)
 		}
 		if conn != nil {

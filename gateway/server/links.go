@@ -159,7 +159,7 @@ func (g *gateway) runningNodes(ctx context.Context, l links) map[string]bool {
 				n, _ := roster.Node(m.ID, m.Disk)
 				answers = answers && n.Answers
 			}
-			running[m.ID] = answers || trustsChecks && !m.Failing
+			running[m.ID] = answers || (trustsChecks && !m.Failing)
 		}
 		return running
 	})

@@ -40,7 +40,7 @@ func wantDocument(t *testing.T, w *Documents, d *placement.Document) {
 	t.Helper()
 	time.Sleep(time.Second) // fake: more than the limit on questions makes one wait
 	synctest.Wait()
-	if got := w.Snapshot(); (got == nil) != (d == nil) || d != nil && !got.Same(d) {
+	if got := w.Snapshot(); (got == nil) != (d == nil) || (d != nil && !got.Same(d)) {
 		t.Errorf("Snapshot() = %+v, want %+v", got, d)
 	}
 }

@@ -71,7 +71,7 @@ func (s *Source) Conflicts() <-chan struct{} { return s.conflicts.Subscribe() }
 func (s *Source) setConflict(to *atomic.Pointer[Conflict], c *Conflict) {
 	old := to.Swap(c)
 	switch {
-	case old == c || old != nil && c != nil && *old == *c:
+	case old == c || (old != nil && c != nil && *old == *c):
 		return
 	case c == nil:
 		s.log.Info("the conflict with another cluster is over")
@@ -96,7 +96,7 @@ func (o *Options) contest(doc *placement.Document, foreign []placement.Member) (
 	}
 	for _, rival := range slices.Sorted(maps.Keys(running)) {
 		ids, own := running[rival], len(doc.Nodes)
-		if size[rival] > own || size[rival] == own && 2*len(ids) > own {
+		if size[rival] > own || (size[rival] == own && 2*len(ids) > own) {
 			rivals = append(rivals, ofClusters(foreign, []placement.Member{{Cluster: rival}})...)
 			first = cmp.Or(first, &Conflict{
 				Trouble: fmt.Sprintf("two clusters use the service %s: %s (%s), and %s (%s)", o.Service,

@@ -126,11 +126,11 @@ func (l *fixedList) identify() {
 		agreed = placement.NewClusterID(listService, disks)
 	}
 	for cluster, ids := range clusters {
-		if 2*len(ids) > len(doc.Nodes) || all && len(clusters) == 1 {
+		if 2*len(ids) > len(doc.Nodes) || (all && len(clusters) == 1) {
 			agreed = cluster
 		}
 	}
-	proven := !l.unproven || all && agreed == placement.NewClusterID(listService, disks)
+	proven := !l.unproven || (all && agreed == placement.NewClusterID(listService, disks))
 	switch nameless := doc.Cluster == "" || doc.Cluster == placement.UnknownCluster; {
 	case nameless && agreed != "" && proven:
 		doc.Cluster, doc.Wire = agreed, wire

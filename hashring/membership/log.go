@@ -20,7 +20,7 @@ func (s *Source) logAvailability(view *placement.View, members *placement.Snapsh
 	down := map[string]bool{}
 	for _, n := range view.Down() {
 		m := members.Member(n.ID)
-		if n.ID == s.o.ID || m != nil && !m.Silent && n.Addr != "" { // a node that starts isn't listed yet
+		if n.ID == s.o.ID || (m != nil && !m.Silent && n.Addr != "") { // a node that starts isn't listed yet
 			continue
 		}
 		if down[n.ID] = true; !s.logged.down[n.ID] {

@@ -94,7 +94,7 @@ func (w *contestedID) newSource(side string, o Options) *Source {
 	probe := func(_ context.Context, m placement.Member) error {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		if there, runs := w.running[m.Addr]; !runs || there.Disk != m.Disk || there.Disk != side && !w.reaches {
+		if there, runs := w.running[m.Addr]; !runs || there.Disk != m.Disk || (there.Disk != side && !w.reaches) {
 			return errDown
 		}
 		return nil
@@ -175,7 +175,7 @@ func (w *contestedID) end(c *contender, killed bool) {
 		c.source = nil
 		delete(w.running, addr)
 		edit(func(e *Entry) { e.Failing = true })
-		if !killed && (w.catalog[agent].Addr == addr || w.heedless && c.disk == secondDisk) {
+		if !killed && (w.catalog[agent].Addr == addr || (w.heedless && c.disk == secondDisk)) {
 			delete(w.catalog, agent)
 		}
 	})
@@ -222,10 +222,10 @@ func (w *contestedID) play(events []string) {
 		if first.source != nil && (!uses(first) || first.err != nil || first.source.Waits() != "") {
 			fail("the gateway uses %+v; the holder says %q, and has ended with %v", used, first.source.Waits(), first.err)
 		}
-		haveMet = haveMet || first.source != nil && second.source != nil
+		haveMet = haveMet || (first.source != nil && second.source != nil)
 		switch {
 		case second.source == nil:
-		case w.heedless || w.reaches && !haveMet:
+		case w.heedless || (w.reaches && !haveMet):
 			if first.source == nil && w.reaches && !uses(second) {
 				fail("the gateway uses %+v, and not the replacement", used)
 			}

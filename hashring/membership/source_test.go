@@ -226,7 +226,7 @@ func TestSourceWaitsForNobodyOnceANodeAnswers(t *testing.T) {
 			members.Publish(nodes(tt.nodes))
 			s.build()
 		}
-		if got := s.Waits(); tt.want == "" && got != "" || !strings.Contains(got, tt.want) {
+		if got := s.Waits(); (tt.want == "" && got != "") || !strings.Contains(got, tt.want) {
 			t.Errorf("with %q, Waits = %q, want %q", tt.nodes, got, tt.want)
 		}
 	}

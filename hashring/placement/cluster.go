@@ -58,7 +58,7 @@ func (d *Document) SameCluster(o *Document) bool {
 			return true
 		}
 	}
-	if d.Cluster != "" && o.Cluster != "" || ours[0].Generation == 0 && theirs[0].Generation == 0 {
+	if (d.Cluster != "" && o.Cluster != "") || (ours[0].Generation == 0 && theirs[0].Generation == 0) {
 		return false
 	}
 	if ours[0].Generation < theirs[0].Generation {
@@ -101,9 +101,9 @@ func (v *View) IsOwnConsul(listed []Member) bool {
 	for _, n := range doc.Nodes {
 		if slices.ContainsFunc(listed, func(m Member) bool { return m.ID == n.ID && m.Disk == n.Disk }) {
 			in++
-		} else if m := v.snap.Member(n.ID); v.peers[n.ID].Addr == "" || m != nil && m.Disk == n.Disk && !m.Silent {
+		} else if m := v.snap.Member(n.ID); v.peers[n.ID].Addr == "" || (m != nil && m.Disk == n.Disk && !m.Silent) {
 			out++
 		}
 	}
-	return 2*in > len(doc.Nodes) || in >= 2 && in > out
+	return 2*in > len(doc.Nodes) || (in >= 2 && in > out)
 }

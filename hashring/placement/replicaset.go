@@ -17,7 +17,7 @@ type ReplicaSet struct {
 
 // Equal reports whether c and d are the same replica set.
 func (c *ReplicaSet) Equal(d *ReplicaSet) bool {
-	return c == d || c != nil && d != nil && c.Epoch == d.Epoch && slices.Equal(c.Nodes, d.Nodes)
+	return c == d || (c != nil && d != nil && c.Epoch == d.Epoch && slices.Equal(c.Nodes, d.Nodes))
 }
 
 // Shared interns replica sets. Thousands of slots have the same few, which then stay in the CPU's

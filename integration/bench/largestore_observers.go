@@ -102,7 +102,7 @@ func (r *largeRun) statusReader(step string) func(*client) error {
 		if err != nil {
 			return err
 		}
-		isNews := status.Move == nil && status.Summary != summary || len(status.Slow) != slow
+		isNews := (status.Move == nil && status.Summary != summary) || len(status.Slow) != slow
 		if isNews || time.Since(printed) > 30*time.Second {
 			summary, slow, printed = status.Summary, len(status.Slow), time.Now()
 			fmt.Fprintf(os.Stderr, "%s %s: %s\n", printed.Format(time.TimeOnly), step, describeStatus(status))

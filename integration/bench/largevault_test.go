@@ -152,7 +152,7 @@ func TestTheComparisonOfAVaultFindsEachDifference(t *testing.T) {
 		corrupt(store.values)
 		for _, read := range []vaultReader{serve(t, store.serveList).listVault, serve(t, store.serveExport).exportVault} {
 			_, err := client.ledger.compare(t.Context(), read)
-			if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+			if (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 				t.Errorf("got %v, want %q", err, want)
 			}
 		}

@@ -26,7 +26,7 @@ func (s *scale) isStandard() bool {
 
 // publish writes the results of the scenarios that have finished into a page, if the run is a whole one or has -write.
 func (s *scale) publish(page string) error {
-	if !s.isStandard() || s.only != "" && !s.write {
+	if !s.isStandard() || (s.only != "" && !s.write) {
 		return nil
 	}
 	if s.capacityColumns != nil {

@@ -93,7 +93,7 @@ func (b *bench) startSystems(ctx context.Context) error {
 		started.listed = map[workload]int{}
 		b.systems = append(b.systems, started)
 		switch {
-		case b.alone || b.headline && s.name != "etcd":
+		case b.alone || (b.headline && s.name != "etcd"):
 		case s.name == "ringkv":
 			b.systems = append(b.systems, started.native())
 		case s.name == "consul":

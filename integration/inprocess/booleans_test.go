@@ -99,7 +99,7 @@ func checkBoolean(t *testing.T, c *inprocess.Cluster, method, url, name string) 
 	}
 	for _, query := range []string{"&NAME=maybe", "&NAME=false&NAME"} {
 		got := send(query)
-		if !strings.HasPrefix(got, "Bad Request") || method != "HEAD" && !strings.Contains(got, name+" is ") {
+		if !strings.HasPrefix(got, "Bad Request") || (method != "HEAD" && !strings.Contains(got, name+" is ")) {
 			t.Errorf("%s %s, parameter %s: %q gets\n%s", method, url, name, query, got)
 		}
 	}

@@ -200,7 +200,7 @@ func TestClientNeverWritesTwice(t *testing.T) {
 			})
 			err := tt.write(kv)
 			got, _, _ := direct.Get(ctx, "k")
-			if string(got) != tt.want || isUnknown(err) != tt.unknown || err != nil && !tt.unknown {
+			if string(got) != tt.want || isUnknown(err) != tt.unknown || (err != nil && !tt.unknown) {
 				t.Errorf("%s: the key has %q, want %q; error: %v", name, got, tt.want, err)
 			}
 		}

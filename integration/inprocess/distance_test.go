@@ -110,7 +110,7 @@ func TestRoundTripsAndBytesBetweenZones(t *testing.T) {
 						continue
 					}
 					took, bytes := time.Hour, math.MaxInt
-					for try := 0; try < 2 || try < 12 && bytes > 1000*(op.kB+1); try++ {
+					for try := 0; try < 2 || (try < 12 && bytes > 1000*(op.kB+1)); try++ {
 						name := fmt.Sprint("k", i, "-", try)
 						op.before(r, name)
 						time.Sleep(time.Duration(1300+370*try) * time.Millisecond)
@@ -122,7 +122,7 @@ func TestRoundTripsAndBytesBetweenZones(t *testing.T) {
 					}
 					trips := float64(took) / float64(setup.apart)
 					r.t.Logf("%s: %.1f round trips, %d bytes", op.name, trips, bytes)
-					if setup.apart >= apart && math.Abs(trips-float64(op.trips)) > 0.3 || bytes > 1000*(op.kB+1) {
+					if (setup.apart >= apart && math.Abs(trips-float64(op.trips)) > 0.3) || bytes > 1000*(op.kB+1) {
 						r.t.Errorf("%s: want %d round trips, and %d kB", op.name, op.trips, op.kB)
 					}
 				}

@@ -34,8 +34,8 @@ func (f shownFolder) check() error {
 	}
 	data, _ := strconv.Atoi(f["app/data"]) // 0 without values
 	pointer, _ := strconv.Atoi(f["app/pointer"])
-	hasSubfolders := len(subfolders) == 1 || len(subfolders) == 2 && max(subfolders[0]-subfolders[1], subfolders[1]-subfolders[0]) == 1
-	if !hasSubfolders || data != pointer && data != pointer+1 {
+	hasSubfolders := len(subfolders) == 1 || (len(subfolders) == 2 && max(subfolders[0]-subfolders[1], subfolders[1]-subfolders[0]) == 1)
+	if !hasSubfolders || (data != pointer && data != pointer+1) {
 		return fmt.Errorf("no moment had %v", f)
 	}
 	return nil

@@ -164,7 +164,7 @@ func (h *host) handshake(ctx context.Context, to netip.Addr) error {
 	for {
 		var done <-chan time.Time
 		h.mu.Lock()
-		if h.dead || !h.isHeldLocked(link{h.ip, to}) && !h.isHeldLocked(link{to, h.ip}) {
+		if h.dead || (!h.isHeldLocked(link{h.ip, to}) && !h.isHeldLocked(link{to, h.ip})) {
 			delay, _ := h.zones.delay(link{h.ip, to})
 			done = time.After(2 * (latency + delay))
 		}

@@ -73,7 +73,7 @@ func (d rolloutDriver) read(path string) (elements string, index uint64) {
 			d.t.Fatal(err)
 		}
 		body, err := io.ReadAll(resp.Body)
-		if _ = resp.Body.Close(); err != nil || resp.StatusCode != 200 && resp.StatusCode != 404 {
+		if _ = resp.Body.Close(); err != nil || (resp.StatusCode != 200 && resp.StatusCode != 404) {
 			d.t.Fatalf("GET %s = %s, %s, %v", path, resp.Status, body, err)
 		}
 		elements = strings.Trim(elements+","+strings.Trim(versionMembers.ReplaceAllString(string(body), ""), "[]\n"), ",")
@@ -105,7 +105,7 @@ func (q *repeatedQuery) ask(d rolloutDriver) string {
 		got, index := d.read(fmt.Sprint(path, "&wait=10ms&index=", q.index))
 		hasWaited := index == q.index && time.Since(began) >= 10*time.Millisecond
 		mustWait := try == 1 && q.consulIndex(d) == consulBefore
-		if got != answer || index < q.index || index == q.index && got != q.answer || mustWait && !hasWaited {
+		if got != answer || index < q.index || (index == q.index && got != q.answer) || (mustWait && !hasWaited) {
 			d.t.Fatalf("%s, try %d: after %.300s at index %d comes %.300s at index %d, within %v. Want %.300s", path, try,
 				q.answer, q.index, got, index, time.Since(began), answer)
 		}
@@ -218,7 +218,7 @@ func rollOutRandomPlans(t *testing.T, c *inprocess.Cluster) {
 		compare := func() {
 			for _, q := range queries {
 				stored, _ := d.read("/v1/kv/" + q.path)
-				if now := q.ask(d); now != stored || commits && shown[q.path] != stored {
+				if now := q.ask(d); now != stored || (commits && shown[q.path] != stored) {
 					t.Fatalf("round %d: m1 saw %s as\n%s and sees\n%s, want\n%s", round, q.path, shown[q.path], now, stored)
 				}
 			}

@@ -178,7 +178,7 @@ func likeThePresent(t *testing.T, c *inprocess.Cluster) {
 			"/v1/kv/past/?keys&separator=/", "/v1/kv/past/?recurse", "/v1/kv/?keys&per_page=5"} {
 			is := c.Client.Do(t.Context(), "GET", gateway, path, nil)
 			was := c.Client.Do(t.Context(), "GET", gateway, now+path, nil)
-			if was.Status != is.Status || was.Text != is.Text && is.Error == "" {
+			if was.Status != is.Status || (was.Text != is.Text && is.Error == "") {
 				t.Errorf("GET %s = %v, and below %s it is %v", path, is, now, was)
 			}
 		}

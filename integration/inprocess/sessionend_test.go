@@ -98,7 +98,7 @@ func TestWithoutConsulNoWriteKeepsAHolderThatDeletes(t *testing.T) {
 			{"g1", "/kv/stays", 200}, {"g1", "/kv/other", 200}, {"g1", "/v1/kv/released?release=" + session, 200},
 		} {
 			got := c.Client.Do(t.Context(), "PUT", c.Address(t, r.program), r.path, &value)
-			if got.Status != r.status || r.status != 200 && !strings.Contains(got.Text, "nothing was written") {
+			if got.Status != r.status || (r.status != 200 && !strings.Contains(got.Text, "nothing was written")) {
 				t.Errorf("PUT %s at %s = %v, want %d", r.path, r.program, got, r.status)
 			}
 		}
@@ -147,7 +147,7 @@ func TestADestroyedSessionHoldsNoKeys(t *testing.T) {
 			}
 			pair, _, err := client.KV().Get(behavior, nil)
 			isReleased := pair != nil && pair.Session == "" && string(pair.Value) == "held"
-			if err != nil || isReleased != (behavior == api.SessionBehaviorRelease) || !isReleased && pair != nil {
+			if err != nil || isReleased != (behavior == api.SessionBehaviorRelease) || (!isReleased && pair != nil) {
 				t.Errorf("after the destroy with %s, the key is %+v, %v", behavior, pair, err)
 			}
 			for _, want := range []bool{false, true} {

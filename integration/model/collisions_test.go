@@ -23,7 +23,7 @@ func inCollision(values []value, majority int) bool {
 	newest := slices.MaxFunc(values, func(a, b value) int { return a.version.Compare(b.version) })
 	collided, unmarked := false, 0
 	for _, v := range values {
-		collided = collided || newest.collides(v.version) || v.version == newest.version && v.marked
+		collided = collided || newest.collides(v.version) || (v.version == newest.version && v.marked)
 		if v.version == newest.version && !v.marked {
 			unmarked++
 		}

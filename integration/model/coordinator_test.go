@@ -276,7 +276,7 @@ func (o *operation) change(f func(found value) value) (value, result) {
 		if r == committed {
 			o.chosen = next
 		}
-		if r == committed || r == unknown || r == unseen && !again && o.givesUp() {
+		if r == committed || r == unknown || (r == unseen && !again && o.givesUp()) {
 			return before.value, r
 		}
 	}

@@ -70,7 +70,7 @@ func (o *operation) chooseAbove(floor record.Version) (value, result) {
 	if o.w.rng.IntN(2) == 0 {
 		f, r := o.ask(request{kind: read})
 		accepted := f.accepted >= o.replicas().majority() || o.w.without == chosenFirst
-		if r == unknown || r == committed && accepted && f.value.version.After(floor) {
+		if r == unknown || (r == committed && accepted && f.value.version.After(floor)) {
 			return f.value, r
 		}
 	}

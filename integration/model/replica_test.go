@@ -175,7 +175,7 @@ func (n *node) everHeld(v record.Version, w *world) (accepted, never bool) {
 			return t.acceptedIn == n.epoch, false
 		}
 	}
-	known := len(n.held) > 0 && v.After(n.since) || w.without == restartsForget
+	known := (len(n.held) > 0 && v.After(n.since)) || w.without == restartsForget
 	isBelowFloor := !v.After(n.floor) && w.without != floorHides
 	promised := (later(n.ballot, n.entry).After(v) && w.without != ballotsHide) || isBelowFloor
 	return false, known && !promised && n.value.version.After(v) && v.After(n.fence)
@@ -202,8 +202,8 @@ func (n *node) store(v value, acceptedIn int, w *world) {
 func (n *node) merge(other value, w *world) {
 	own, _ := n.seen()
 	newer := other.version.After(own.version)
-	collided := newer && (other.marked || other.collides(own.version)) ||
-		n.inSync != n.epoch && (other.marked && other.version == own.version || own.collides(other.version))
+	collided := (newer && (other.marked || other.collides(own.version))) ||
+		(n.inSync != n.epoch && ((other.marked && other.version == own.version) || own.collides(other.version)))
 	if newer {
 		n.store(other, none, w)
 	}

@@ -354,7 +354,7 @@ func (w *world) step() {
 	case x < 94 && inSync && n.value.text == "" && rng.IntN(3) == 0 && !w.calm:
 		w.beginCollection(n)
 	case x >= 94 && len(w.clients) > 0:
-		if c := w.clients[rng.IntN(len(w.clients))]; rng.IntN(4) == 0 || w.races && rng.IntN(2) == 0 {
+		if c := w.clients[rng.IntN(len(w.clients))]; rng.IntN(4) == 0 || (w.races && rng.IntN(2) == 0) {
 			c.tell(message{reply: reply{status: slow}})
 		} else {
 			c.sendTo(n.id)

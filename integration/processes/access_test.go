@@ -172,7 +172,7 @@ func (c *Cluster) expectHiddenKeyFreed(t *testing.T) {
 		var response json.RawMessage
 		_, err := root.Raw().Write("/v1/session/destroy/"+session, nil, &response,
 			&api.WriteOptions{Token: c.Consul.Grant(row.rules).SecretID})
-		if (err == nil) != (row.holder == "") || err == nil && string(response) != "true" {
+		if (err == nil) != (row.holder == "") || (err == nil && string(response) != "true") {
 			t.Errorf("the destroy with %s = %s, %v", row.rules, response, err)
 		}
 		if pair, _, err := root.KV().Get("hidden/lock", nil); pair == nil || pair.Session != row.holder {

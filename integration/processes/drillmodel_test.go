@@ -258,7 +258,7 @@ func (m *drillModel) judge(c drillCommand, r drillResult) (finished bool, err er
 	}
 	said := countChanged.in(r.output) + countStored.in(r.output)
 	_, most := m.countRange(r, c.effect, countChanged, countStored)
-	if said > most || said < len(r.changed) && !r.retried() {
+	if said > most || (said < len(r.changed) && !r.retried()) {
 		return false, fmt.Errorf("it counts %d keys. It has changed %v, and had %d to change", said, r.changed, most)
 	}
 	return false, m.explain(r, noEffect, c.effect)

@@ -272,7 +272,7 @@ func (e *eraseTest) expectErased(t *testing.T, when string) {
 		for key, want := range s.keys {
 			got, err := e.exportedKeys(t, "/at/"+at+"/export?key="+key)
 			isErased := strings.Contains(want, leakedPassword)
-			if isErased != errors.Is(err, errHistoryGone) || !isErased && got[key] != want {
+			if isErased != errors.Is(err, errHistoryGone) || (!isErased && got[key] != want) {
 				t.Errorf("%s, %s %s = %q, %v; it was %q", when, key, s.name, got[key], err, want)
 			}
 			if isErased {

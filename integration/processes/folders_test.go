@@ -165,7 +165,7 @@ func (f *folderLoad) write(ctx context.Context, kv *api.KV, key string) (err err
 func (c *folderClient) await(ctx context.Context, prefix, was, will string) error {
 	for {
 		got, index, err := c.list(ctx, prefix, c.index)
-		if err != nil || got != was && got != will {
+		if err != nil || (got != was && got != will) {
 			return fmt.Errorf("%s&index=%d at %s = %q, %v, want %q", c.query, c.index, c.gateway, got,
 				err, will)
 		}

@@ -92,7 +92,7 @@ func (c *Cluster) awaitFailingCheck(t *testing.T, id, reason string) {
 			if check.ServiceID == nodeService+"-"+id {
 				critical := check.Status == api.HealthCritical
 				ran = ran && (!critical || check.Output != "")
-				fails = fails || critical && strings.Contains(check.Output, reason)
+				fails = fails || (critical && strings.Contains(check.Output, reason))
 				err = errors.Join(err, fmt.Errorf("%s is %s: %s", check.CheckID, check.Status, check.Output))
 			}
 		}

@@ -154,7 +154,7 @@ func TestNoWayToGrowKillsANode(t *testing.T) {
 			moreThanFit := int(empty.MemorySize) / (100 + *nameLength)
 			stopped := c.grow(t, way, hashedNames("jobs/", *nameLength), moreThanFit)
 			_, percent := c.reportOf(t, "n1")
-			if leavesKeys := !strings.HasPrefix(name, "failing"); leavesKeys && !stopped || percent > 94 {
+			if leavesKeys := !strings.HasPrefix(name, "failing"); (leavesKeys && !stopped) || percent > 94 {
 				t.Errorf("the keys take %d %% of their memory, and the client was stopped: %v", percent, stopped)
 			}
 			c.electLeaders(t, "jobs/")

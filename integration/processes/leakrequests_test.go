@@ -42,7 +42,7 @@ func (r response) version() string { return strings.Trim(r.header.Get("ETag"), `
 func (r response) isTemporary() bool {
 	const permanent = "invalid key name" // Consul's status for this is 500
 	return r.err != nil || r.status == 429 || r.status > 501 ||
-		r.status == 500 && !bytes.Contains(r.body, []byte(permanent))
+		(r.status == 500 && !bytes.Contains(r.body, []byte(permanent)))
 }
 
 // open sends a request, which has the form of routeEntry.request, and follows no redirect.

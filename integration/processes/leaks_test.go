@@ -233,7 +233,7 @@ func (lt *leakTest) tokensFor(e routeEntry, name string, sp spelling, writes boo
 	}
 	// Only records are kept from the management token. If it wrote another name, it might change denied keys.
 	isRecord, isParent := record.IsDecisionKey(name), strings.HasPrefix(record.DecisionPrefix, name)
-	if isRecord && sp.exact || !writes && (isRecord || isParent) {
+	if (isRecord && sp.exact) || (!writes && (isRecord || isParent)) {
 		tokens = append(tokens, lt.management)
 	}
 	return tokens

@@ -151,7 +151,7 @@ func putKey(t *testing.T, kv *api.KV, key, value string) {
 func expectKey(t *testing.T, kv *api.KV, key, want string) {
 	t.Helper()
 	pair, _, err := kv.Get(key, nil)
-	if err != nil || (pair == nil) != (want == "") || pair != nil && string(pair.Value) != want {
+	if err != nil || (pair == nil) != (want == "") || (pair != nil && string(pair.Value) != want) {
 		t.Errorf("%s is %.200s (%v), want %.50q", key, fmt.Sprint(pair), err, want)
 	}
 }

@@ -61,8 +61,8 @@ func (c *Cluster) breakThree(t *testing.T, l *load.Load, rng *rand.Rand) {
 		// A second disk lost would be one too many. While all gateways are frozen no request ends.
 		once := f.name == "wipe" || strings.HasSuffix(f.name, "a gateway")
 		// The manual forbids starting a new node while Consul lacks the placement.
-		forbidden := f.name == "wipe" && broken["empty"] || f.name == "empty" && broken["wipe"]
-		if len(victims) == 0 || once && broken[f.name] || forbidden {
+		forbidden := (f.name == "wipe" && broken["empty"]) || (f.name == "empty" && broken["wipe"])
+		if len(victims) == 0 || (once && broken[f.name]) || forbidden {
 			continue
 		}
 		victim := pick(rng, victims)

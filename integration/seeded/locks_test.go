@@ -54,7 +54,7 @@ var lockBugs = []testedBug{
 		"after.Lock = before.LockAfterWrite(", "_ = before.LockAfterWrite("},
 		"./gateway/core/coordinator -run TestWhichWritesKeepALock"},
 	{bug{"lock that a plain write has read is replaced", "gateway/core/coordinator/replace.go",
-		" || present.Lock != nil && present.Locked(c.clock.Now())", ""},
+		"|| (present.Lock != nil && present.Locked(c.clock.Now())) {", "{"},
 		"./gateway/core/coordinator -run TestWhichWritesKeepALock"},
 	{bug{"ceiling not noted", "node/replica/read.go",
 		"r.RaiseCeiling(slot, ceiling)", ""},

@@ -276,7 +276,7 @@ var protocolBugs = []testedBug{
 		"return !a.stored && !a.copyInDoubt }", "return true }"},
 		"./gateway/core/coordinator -run TestNoUpdateIsLost|TestLinearizable"},
 	{bug{"partial write reported as nothing", "gateway/core/coordinator/outcome.go",
-		"if res != unknown && !a.copyInDoubt ||", "if res != unknown ||"},
+		"(res != unknown && !a.copyInDoubt)", "res != unknown"},
 		"./gateway/core/coordinator -run LeavesTheOutcomeUnknown|LeaveTheOutcomeUnknown"},
 	{bug{"body cut short stored as a value", "gateway/httpapi/body.go",
 		`case err != nil:

@@ -15,7 +15,7 @@ var slipBugs = []testedBug{
 		"case stored.SameCluster(held):", "case w.o.Memory != nil:"},
 		slipSeeds + "power-cut"},
 	{bug{"cluster founded by mistake is served", "hashring/membership/foreign.go",
-		"if size[rival] > own || size[rival] == own &&", "if size[rival] < 0 &&"},
+		"> own || (size[rival] == own && 2*len(ids) > own)", "< 0 && 2*len(ids) > own"},
 		slipSeeds + "power-cut"},
 	{bug{"node that was removed by force frees its slots", "node/repair/drop.go",
 		" || r.Lost(r.Self())", ""},

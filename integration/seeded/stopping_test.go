@@ -8,7 +8,7 @@ var stoppingBugs = []testedBug{
 		inProcessTests + "TestStopWaitLetsFive"},
 	{bug{"node waits though none stays", "node/server/stopping.go", `case why != "" && someStay:`, `case why != "":`},
 		inProcessTests + "TestStopWaitHoldsUpNone"},
-	{bug{"hiccup at the signal ends the wait", "node/server/stopping.go", " || isFirst && m.Passing()", ""},
+	{bug{"hiccup at the signal ends the wait", "node/server/stopping.go", "(answered || (isFirst && m.Passing()))", "(answered)"},
 		inProcessTests + "TestStopWaitHoldsUpAnUpdate"},
 }
 

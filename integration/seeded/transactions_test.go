@@ -13,7 +13,7 @@ const (
 var transactionBugs = []testedBug{
 	// Part of a transaction is lost, or shows without the rest.
 	{bug{"pending record passed by reads", "gateway/core/coordinator/read.go",
-		" && !f.blockedByBallot) && f.record.Pending().IsZero()", " && !f.blockedByBallot)"},
+		"!f.blockedByBallot)) && f.record.Pending().IsZero()", "!f.blockedByBallot))"},
 		deaths},
 	{bug{"pending record passed by lists", "gateway/core/internal/listmerge/listmerge.go",
 		"} else if !newest.Pending().IsZero() {", "} else if false {"},

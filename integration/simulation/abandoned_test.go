@@ -190,10 +190,10 @@ func (a *abandonment) try(d death, who visitor) {
 	if len(w.failures) > 0 {
 		a.t.Fatalf("%s: %s", a.doing, strings.Join(w.failures, "\n"))
 	}
-	committed := d.step == storing || d.step == cleaning || d.step == deciding && d.after > replicas/2
+	committed := d.step == storing || d.step == cleaning || (d.step == deciding && d.after > replicas/2)
 	open := d.step == deciding && d.after > 0 && !committed
 	got := a.list()
-	if got == next && !committed && !open || got != next && (committed || got != a.value) {
+	if (got == next && !committed && !open) || (got != next && (committed || got != a.value)) {
 		a.t.Fatalf("%s: the keys had %q, the transaction %q, and now they have %q", a.doing, a.value, next, got)
 	}
 	a.value = got

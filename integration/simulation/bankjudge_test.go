@@ -87,7 +87,7 @@ func (b *bank) transfersOf(v *view) (map[int]bool, error) {
 	for _, held := range v.values {
 		sum += held.Balance
 	}
-	if !maps.Equal(state, v.values) || sum != capital && len(state) > 0 {
+	if !maps.Equal(state, v.values) || (sum != capital && len(state) > 0) {
 		return nil, fmt.Errorf("that is a mixture with the sum %d: its transfers leave %v", sum, state)
 	}
 	return done, nil
@@ -152,7 +152,7 @@ func (b *bank) checkWhole() error {
 		for _, held := range v.values {
 			wr := b.writes[held.By]
 			for key, set := range wr.sets {
-				if now, exists := v.values[key]; !exists || now != set && !b.writes[now.By].blind {
+				if now, exists := v.values[key]; !exists || (now != set && !b.writes[now.By].blind) {
 					return fmt.Errorf("%v, which is only part of %v", v, wr)
 				}
 			}
@@ -196,7 +196,7 @@ func (b *bank) checkFresh(folder string, keys []string) error {
 				if (sets || deletes) && known[id] < due {
 					newest = wr
 				}
-				if exists && id == held.By || !exists && deletes && wr.call <= v.ended {
+				if (exists && id == held.By) || (!exists && deletes && wr.call <= v.ended) {
 					shown = max(shown, known[id])
 				}
 			}

@@ -158,7 +158,7 @@ func (b *bank) changeAccounts(t *target, rng *rand.Rand) {
 	all := append(slices.Clone(others), vault)
 	rng.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
 	switch what := rng.IntN(15); {
-	case len(all) < 3 || what < 2 && len(all) < mostAccounts:
+	case len(all) < 3 || (what < 2 && len(all) < mostAccounts):
 		name := fmt.Sprint(pick(rng, accounts, branch), tr.id, "-%d")
 		tr.add(keyInSlot(name, pick(rng, slots...)), amount)
 		if len(from.values) == 0 {

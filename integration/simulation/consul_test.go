@@ -105,7 +105,7 @@ func (c *consul) put(value []byte, modified uint64) bool {
 	defer c.mu.Unlock()
 	d, err := c.parseLocked(value)
 	guarded := c == c.w.consul && !c.founding
-	if c.now.modified != modified || guarded && err == nil && d.Generation == 0 && c.w.founded() {
+	if c.now.modified != modified || (guarded && err == nil && d.Generation == 0 && c.w.founded()) {
 		return false
 	}
 	c.changeLocked(func(next *catalog) {
@@ -197,7 +197,7 @@ func (c *consul) checkAll() {
 	for _, id := range slices.Sorted(maps.Keys(was)) {
 		e := was[id]
 		n := c.w.nodeAt(e.Member)
-		failing := n.consul() != c || !c.w.passes("consul", e.Member) || n.displaced() || c.flapping[id] && c.flip
+		failing := n.consul() != c || !c.w.passes("consul", e.Member) || n.displaced() || (c.flapping[id] && c.flip)
 		if failing != e.Failing {
 			e.Failing, changed = failing, true
 			is[id] = e

@@ -69,7 +69,7 @@ func fillDisk(w *world, rng *rand.Rand) {
 	share := pick(own, 1, 0.5)
 	full := func(op faulty.Op) error {
 		switch {
-		case op.Kind != "create" && op.Kind != "write" || own.Float64() >= share:
+		case (op.Kind != "create" && op.Kind != "write") || own.Float64() >= share:
 			return nil
 		case op.Kind == "write" && op.Len > 0:
 			return &faulty.Short{N: own.IntN(op.Len), Err: syscall.ENOSPC}

@@ -116,7 +116,7 @@ func (w *world) concludeExpiring() {
 			key := w.expiringKey(n)
 			rec, err := w.getExpiring(g.target(), key)
 			expired := time.Unix(rec.Expires, 0).Before(time.Now().Add(-late))
-			if err != nil || rec.Exists() && expired {
+			if err != nil || (rec.Exists() && expired) {
 				w.fail("all is well again, and %s must have expired, but it holds %q until %v (%v)",
 					key, rec.Value, time.Unix(rec.Expires, 0), err)
 			}

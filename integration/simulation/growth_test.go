@@ -88,7 +88,7 @@ func (w *world) grow() {
 func (w *world) hasGrown() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.grown.raises > 0 || w.grown.joins > 0 && w.plan.growth.replicas == 0
+	return w.grown.raises > 0 || (w.grown.joins > 0 && w.plan.growth.replicas == 0)
 }
 
 // joinTogether starts all nodes that have never run.

@@ -170,7 +170,7 @@ func TestSavedHistoriesGetTheSameVerdict(t *testing.T) {
 			}
 			again := judgeAgain(file, t.Logf)
 			if (first != nil) != c.fails || (again != nil) != c.fails ||
-				c.fails && !strings.Contains(again.Error(), first.Error()) {
+				(c.fails && !strings.Contains(again.Error(), first.Error())) {
 				t.Errorf("judged first: %v\njudged again: %v\nwant the same, and a failure: %v", first, again, c.fails)
 			}
 		})

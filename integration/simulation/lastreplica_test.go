@@ -173,7 +173,7 @@ type staleAnswer struct {
 func (r *staleRun) read(path string) *staleAnswer {
 	a := &staleAnswer{values: map[string]string{}, asOf: time.Now()}
 	got := r.w.request(context.Background(), r.gateway.target(), http.MethodGet, path, nil)
-	if got == nil || got.Code != http.StatusOK && got.Code != http.StatusNotFound {
+	if got == nil || (got.Code != http.StatusOK && got.Code != http.StatusNotFound) {
 		if r.mustAnswer {
 			r.fail("every slot has a replica that was well throughout, but %s gets %v", path, got)
 		}

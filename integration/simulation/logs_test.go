@@ -160,7 +160,7 @@ func (w *world) checkHistory() error {
 		for _, key := range slices.Sorted(maps.Keys(written)) {
 			entries := slices.DeleteFunc(slices.Clone(l.entries), func(e logEntry) bool { return e.Key != key })
 			lacksValue := slices.ContainsFunc(entries, func(e logEntry) bool { return e.Value == nil && !e.isDeletion() })
-			if lacksValue || l.key != "" && l.key != key {
+			if lacksValue || (l.key != "" && l.key != key) {
 				continue
 			}
 			log, start := l.of(key, entries)

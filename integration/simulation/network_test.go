@@ -44,7 +44,7 @@ type host struct {
 func (h *host) refuses(caller *peers) bool {
 	asker, _ := caller.source.Cluster()
 	own, known := h.source.Cluster()
-	return asker != "" && (!known || own != "" && own != asker)
+	return asker != "" && (!known || (own != "" && own != asker))
 }
 
 // A server is what answers on a node.
@@ -161,7 +161,7 @@ func (n *network) connects(from, to string) bool {
 	defer n.mu.Unlock()
 	rng := n.randomLocked(subject{from: from, to: to})
 	for _, l := range []*link{n.linkLocked(from, to), n.linkLocked(to, from)} {
-		if l.cut || l.lose > 0 && rng.Float64() < l.lose*l.lose {
+		if l.cut || (l.lose > 0 && rng.Float64() < l.lose*l.lose) {
 			return false
 		}
 	}
@@ -356,7 +356,7 @@ func (c *call) leave() {
 		return
 	}
 	d, arrives, cut := c.net.travel(c.there())
-	if c.req.Op == wire.OpCopy || c.req.Op == wire.OpScan || c.req.Op == wire.OpHandoff && c.req.Key == "" {
+	if c.req.Op == wire.OpCopy || c.req.Op == wire.OpScan || (c.req.Op == wire.OpHandoff && c.req.Key == "") {
 		d += c.net.bulk(c.there())
 	}
 	d = c.p.inOrder(c, d)

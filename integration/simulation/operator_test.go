@@ -121,7 +121,7 @@ func loseSome(w *world, rng *rand.Rand) {
 		}
 	}
 	d, _ := w.consul.stored()
-	if len(lost) == 0 || d == nil || w.unsettled() != "" && rng.IntN(4) > 0 {
+	if len(lost) == 0 || d == nil || (w.unsettled() != "" && rng.IntN(4) > 0) {
 		return
 	}
 	costly := len(w.atRisk(identitiesOf(lost)...)) > 0

@@ -151,7 +151,7 @@ func (b *blackout) founded() bool {
 // placement and its key.
 func (b *blackout) abandonNewCluster() {
 	w := b.w
-	if eventually(20*time.Second, b.restored) || b.newKey != "" && !b.empty.holdsForeign(b.newKey) {
+	if eventually(20*time.Second, b.restored) || (b.newKey != "" && !b.empty.holdsForeign(b.newKey)) {
 		d, _ := w.consul.stored()
 		w.fail("clusters stay apart: the new cluster of %s stored %s, and has lost that key or its "+
 			"placement: Consul has %s", b.empty.name, b.newKey, describe(d))

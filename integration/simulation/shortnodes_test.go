@@ -15,7 +15,7 @@ func (n *node) isShort() bool { return slices.Contains(n.w.nodes[:n.w.plan.short
 // some slots are prefilled and others are copied one by one.
 func (n *node) rejects(req *wire.Request) bool {
 	failsScans := n.w.seed%3 == 0 && slices.Index(n.w.nodes, n)%2 == 0
-	return req.Op == wire.OpScan && (failsScans || n.isShort()) || req.Op == wire.OpFeeds && n.isShort()
+	return (req.Op == wire.OpScan && (failsScans || n.isShort())) || (req.Op == wire.OpFeeds && n.isShort())
 }
 
 // withinCapacity returns req so that the node has lost its change feed, sends short pages of snapshots, or sends more than its

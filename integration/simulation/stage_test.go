@@ -90,7 +90,7 @@ func (w *world) stageRewriteOfALoser() {
 		case loser.by.m.name:
 			return op == wire.OpAccept && to != first
 		case rewriter.by.m.name:
-			return op == wire.OpAccept && to != first || !slices.Contains(majority, to)
+			return (op == wire.OpAccept && to != first) || !slices.Contains(majority, to)
 		}
 		return from == winner.by.m.name && to == first
 	}})

@@ -205,7 +205,7 @@ func (c *statusClient) deleteJunk(g *gateway) error {
 	for _, k := range c.keys {
 		if strings.HasPrefix(k.name, junkFolder) {
 			// A write of unknown outcome may have reached one replica, and show later.
-			k.absent, k.acked = k.absent || err == nil && !k.acked.IsZero(), time.Time{}
+			k.absent, k.acked = k.absent || (err == nil && !k.acked.IsZero()), time.Time{}
 		}
 	}
 	return err

@@ -49,7 +49,7 @@ func (s *statusRun) judge() {
 		now, _ := s.w.consul.stored()
 		after := s.gateway.status()
 		filled := s.diskSize > 0 && (after.State != status.State || after.MayFail != status.MayFail)
-		if now == placed && !filled || tries == 4 {
+		if (now == placed && !filled) || tries == 4 {
 			s.fail("the status was %s, %q, but %v", status.State, status.Summary, err)
 		}
 	}
@@ -221,7 +221,7 @@ func (s *statusRun) followAdvice() {
 	for end := time.Now().Add(convergence); !s.w.failed(); s.wait(10 * time.Second) {
 		status := s.gateway.status()
 		switch {
-		case slices.ContainsFunc(status.Todo, f.restoreNodes) || status.State != diagnosis.Well && f.getRoom(status.Todo):
+		case slices.ContainsFunc(status.Todo, f.restoreNodes) || (status.State != diagnosis.Well && f.getRoom(status.Todo)):
 			s.w.trace.note("-", "the operator has acted on %v", status.Todo)
 			end = time.Now().Add(convergence)
 		case status.State == diagnosis.Well:
@@ -262,7 +262,7 @@ func (f *adviceFollower) restoreNodes(todo diagnosis.Todo) (acted bool) {
 func (f *adviceFollower) getRoom(advice []diagnosis.Todo) (acted bool) {
 	for _, way := range f.ways {
 		for _, todo := range advice {
-			acted = way.advisedBy(todo) && f.take(way, f.named(todo)) || acted
+			acted = (way.advisedBy(todo) && f.take(way, f.named(todo))) || acted
 		}
 		if acted {
 			f.ways = []wayOut{way}

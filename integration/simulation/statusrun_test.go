@@ -69,7 +69,7 @@ func newStatusRun(w *world) *statusRun {
 	if i := slices.IndexFunc(scenarios, func(c scenario) bool { return c.name == withStatus.value }); i >= 0 {
 		first = scenarios[i]
 	}
-	dies := withStatus.value == deathInAChange.name || !withStatus.always() && w.random("whether a death").IntN(4) == 0
+	dies := withStatus.value == deathInAChange.name || (!withStatus.always() && w.random("whether a death").IntN(4) == 0)
 	if dies {
 		first = deathInAChange
 	}
@@ -127,7 +127,7 @@ func evenSlots(w *world, rng *rand.Rand) (slots []int) {
 	taken := map[[2]string]int{}
 	for _, slot := range rng.Perm(hashring.Slots) {
 		move := [2]string{names(sets[0][slot]), names(sets[1][slot])}
-		if taken[move]++; taken[move] == 1 || taken[move] == 2 && move[0] == move[1] {
+		if taken[move]++; taken[move] == 1 || (taken[move] == 2 && move[0] == move[1]) {
 			slots = append(slots, slot)
 		}
 	}

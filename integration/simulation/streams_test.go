@@ -52,7 +52,7 @@ func (w *world) follow(ctx context.Context, rng *rand.Rand, folder string,
 		open, hangUp := context.WithCancel(t.by.ctx)
 		stop, asked, first := context.AfterFunc(ctx, hangUp), w.history.Now(), true
 		answer := lineWriter{httptest.NewRecorder(), func(line []byte) {
-			if open.Err() != nil || !w.awaitAwake(t) || !first && rng.IntN(20) == 0 {
+			if open.Err() != nil || !w.awaitAwake(t) || (!first && rng.IntN(20) == 0) {
 				hangUp()
 				return
 			}

@@ -47,7 +47,7 @@ func (p *peers) Unheard(node string) time.Duration {
 	net := p.by.m.w.net
 	there, back := net.between(p.by.m.name, node)
 	switch h := net.at(c.addr); {
-	case h == nil || h.by.m.name != node || there.cut && there.known:
+	case h == nil || h.by.m.name != node || (there.cut && there.known):
 		return math.MaxInt64
 	case h.by.m.up() && !there.cut && !back.cut && !there.firewall && there.lose == 0 && back.lose == 0:
 		p.heardFrom(node)

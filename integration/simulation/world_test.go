@@ -207,7 +207,7 @@ func (w *world) placed(d *placement.Document) {
 // one before it got around. Then no node has accepted anything either.
 func (w *world) founded() bool {
 	for _, n := range w.nodes {
-		if parts := n.look(); parts != nil && parts.source.View() != nil ||
+		if parts := n.look(); (parts != nil && parts.source.View() != nil) ||
 			n.disk.Load().Bytes("placement.json") != nil {
 			return true
 		}

@@ -122,7 +122,7 @@ func TestWhoMayOperate(t *testing.T) {
 			w := httptest.NewRecorder()
 			New(n).ServeHTTP(w, r)
 			refused := w.Code == tt.code && len(*did) == 0
-			if tt.code == 0 && len(*did) != 1 || tt.code != 0 && !refused {
+			if (tt.code == 0 && len(*did) != 1) || (tt.code != 0 && !refused) {
 				t.Errorf("%s from %s to %s with %q = %d and did %v, want %d",
 					line, tt.remote, tt.host, tt.access, w.Code, *did, tt.code)
 			}

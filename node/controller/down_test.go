@@ -46,7 +46,7 @@ func TestNodesThatAreDownForLong(t *testing.T) {
 				s.down[id] = before(seconds)
 			}
 			d, why, _ := propose(s)
-			if line(d) != tt.want || d != nil && !strings.Contains(d.Why, tt.why) {
+			if line(d) != tt.want || (d != nil && !strings.Contains(d.Why, tt.why)) {
 				t.Errorf("propose = %s, %q, want %s, %q", line(d), why, tt.want, tt.why)
 			}
 			s.rebalanceAfter = 0

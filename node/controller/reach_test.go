@@ -105,7 +105,7 @@ func TestEveryNodeSaysWhyANodeIsLeftOut(t *testing.T) {
 			defer stop()
 			for range 8 { // in its own turn, and in those of the others
 				time.Sleep(turnLength/2 + time.Millisecond)
-				if got := c.Status(); !got.Active && !says(got.Waiting, tt.want) || !strings.HasPrefix(got.Waiting, tt.want) {
+				if got := c.Status(); (!got.Active && !says(got.Waiting, tt.want)) || !strings.HasPrefix(got.Waiting, tt.want) {
 					t.Fatalf("status of %s = %+v, want it to wait for %q", tt.self, got, tt.want)
 				}
 				if got := c.Status().LeftOut; !strings.HasPrefix(got.String(), tt.want) {

@@ -83,7 +83,7 @@ func (s *state) remove(named []string) (*Loss, *placement.Document, error) {
 	allLost := len(nodes) == 0 // then no node is left that could confirm a new one
 	for _, c := range s.present {
 		unfit := s.unfit(c)
-		fits := unfit == nil || allLost && unfit == errUnconfirmed
+		fits := unfit == nil || (allLost && unfit == errUnconfirmed)
 		if _, there := nodes[c.ID]; !there && fits && base.Admits(c.Member) && !base.Departed(c.identity()) {
 			nodes[c.ID], joined = c.node(), append(joined, c.ID)
 		}

@@ -34,7 +34,7 @@ func (s *state) mustAsk(behind bool, asked time.Time) bool {
 // nodes that answer have been heard. Restoring it needn't wait for a minute then, as that moves no
 // data.
 func (s *state) plainlyLost(newest *placement.Document) bool {
-	if newest == nil || s.stored != nil && s.stored.Generation >= newest.Generation || !s.quiet() {
+	if newest == nil || (s.stored != nil && s.stored.Generation >= newest.Generation) || !s.quiet() {
 		return false
 	}
 	for _, c := range s.present {

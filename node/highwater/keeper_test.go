@@ -103,7 +103,7 @@ func pass(d time.Duration) func() { return func() { time.Sleep(d); synctest.Wait
 
 func (f *fixture) expectMark(t *testing.T, want mark) {
 	t.Helper()
-	if got, _, _ := load(t.Context(), f, "n1"); !maps.Equal(got.Disks, want) || want == nil && f.value != nil {
+	if got, _, _ := load(t.Context(), f, "n1"); !maps.Equal(got.Disks, want) || (want == nil && f.value != nil) {
 		t.Errorf("the mark is %s, want %v", f.value, want)
 	}
 }

@@ -172,7 +172,7 @@ func readLines2(files disk.Disk, name string, last bool) (lines []line2, complet
 			whole = len(lines)
 		}
 		lines = append(lines, l)
-		if compacted || l.Write[1] == l.Write[2] && uint64(len(lines)-whole) == l.Write[2] {
+		if compacted || (l.Write[1] == l.Write[2] && uint64(len(lines)-whole) == l.Write[2]) {
 			whole = len(lines)
 		}
 	}

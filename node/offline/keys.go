@@ -140,7 +140,7 @@ func (c *Cluster) newest(key string) (newest record.Record, err error) {
 		}
 		newest, err = seen, nil
 		// A marked tombstone may be pending, unless the GC watermark stands for it.
-		if h, _ := n.Head(key); seen.Exists() || h.Marked && h.Version == seen.Version {
+		if h, _ := n.Head(key); seen.Exists() || (h.Marked && h.Version == seen.Version) {
 			newest, _, err = n.Get(key)
 			newest.Version = seen.Version
 		}

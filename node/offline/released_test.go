@@ -210,7 +210,7 @@ func openAsNodes(t *testing.T, version string) {
 		}
 		got := map[string]record.Record{}
 		for key := range expected {
-			if rec, ok, err := s.Get(key); err != nil || ok && rec.Exists() {
+			if rec, ok, err := s.Get(key); err != nil || (ok && rec.Exists()) {
 				got[key] = rec
 			}
 		}

@@ -112,7 +112,7 @@ func (e *era) step() {
 	time.Sleep(time.Duration(1+e.rng.IntN(8)) * time.Second) // fake time
 	e.rng.Shuffle(3, func(i, j int) { e.in[i], e.in[j] = e.in[j], e.in[i] })
 	switch n := e.rng.IntN(20); {
-	case (n == 0 || n > 17 && e.hurry) && e.down == "":
+	case (n == 0 || (n > 17 && e.hurry)) && e.down == "":
 		for i := range 1 + e.rng.IntN(len(e.out)) {
 			e.in[i], e.out[i] = e.out[i], e.in[i]
 		}
@@ -195,7 +195,7 @@ func TestThePastOutlivesReplicas(t *testing.T) {
 			for range 120 {
 				e.step()
 				wrong, err := e.compare(began)
-				if wrong != "" || err != nil && !e.hurry {
+				if wrong != "" || (err != nil && !e.hurry) {
 					t.Fatalf("seed %d, after %v: %s %v", seed, time.Since(began), wrong, err)
 				}
 				if err != nil {
@@ -388,7 +388,7 @@ func TestOnlyAWholeBackfillIsLoggedAsComplete(t *testing.T) {
 			time.Sleep(10 * time.Second)
 			e.stops["d"]()
 			e.Kill("d")
-			if text := log.String(); !strings.Contains(text, want) || limit == 1 && strings.Contains(text, "backfill is complete") {
+			if text := log.String(); !strings.Contains(text, want) || (limit == 1 && strings.Contains(text, "backfill is complete")) {
 				t.Errorf("with a limit of %d bytes, the log is\n%s", limit, text)
 			}
 		})

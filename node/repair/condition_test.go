@@ -20,7 +20,7 @@ func TestAReplicaThatCannotCatchUpSaysSo(t *testing.T) {
 	for name, fails := range map[string]func(from, to string, req *wire.Request) bool{
 		"it reaches no other node": func(from, to string, _ *wire.Request) bool { return from == "c" || to == "c" },
 		"it gets no values": func(from, to string, req *wire.Request) bool {
-			return from == "c" && req.Op == wire.OpCopy || to == "c" && req.Op == wire.OpRepair
+			return (from == "c" && req.Op == wire.OpCopy) || (to == "c" && req.Op == wire.OpRepair)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -31,7 +31,7 @@ func TestAReplicaThatCannotCatchUpSaysSo(t *testing.T) {
 					time.Sleep(70 * time.Second) // fake time: the documented delay
 					for _, id := range []string{"a", "b", "c"} {
 						slots := s.Running(id).Condition().Condition.Behind
-						if slices.Contains(slots, hashring.SlotOf("k")) != (id == behind) || id != behind && len(slots) > 0 {
+						if slices.Contains(slots, hashring.SlotOf("k")) != (id == behind) || (id != behind && len(slots) > 0) {
 							t.Errorf("%s is behind in %d slots, and should be: %v", id, len(slots), id == behind)
 						}
 					}

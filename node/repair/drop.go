@@ -33,7 +33,7 @@ func drop(ctx context.Context, r *replica.Replica, nodes ProgressAsker) error {
 	g.SetLimit(64) // concurrent commands share one group commit
 	for number := range hashring.Slots {
 		set, s := view.ReplicaSet(number), r.State(number)
-		if s == nil || set.Has(r.Self()) && s.Promised.Epoch < set.Epoch || !holds(r, number) {
+		if s == nil || (set.Has(r.Self()) && s.Promised.Epoch < set.Epoch) || !holds(r, number) {
 			continue
 		}
 		if s.Promised.Epoch < set.Epoch { // no request will make this node promise the new set
@@ -56,7 +56,7 @@ func drop(ctx context.Context, r *replica.Replica, nodes ProgressAsker) error {
 			}
 		}
 		if inSync < len(set.Nodes) ||
-			nodes != nil && r.KeepsHistory(number) && !r.DiskFull() && slices.ContainsFunc(set.Nodes, isBackfilling) {
+			(nodes != nil && r.KeepsHistory(number) && !r.DiskFull() && slices.ContainsFunc(set.Nodes, isBackfilling)) {
 			continue
 		}
 		g.Go(func() error { return r.Drop(ctx, number, set) })

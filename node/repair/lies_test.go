@@ -61,12 +61,12 @@ func TestLyingReplicaDoesNoHarm(t *testing.T) {
 				Nodes: []string{"a/disk-a", "b/disk-b", "c/disk-c"}}
 		}),
 		"another key": func(req *wire.Request, p *wire.SlotReport) {
-			if req.Op == wire.OpCopy || req.Op == wire.OpHandoff && req.Key != "" {
+			if req.Op == wire.OpCopy || (req.Op == wire.OpHandoff && req.Key != "") {
 				p.Records = []record.Record{foreign}
 			}
 		},
 		"nothing there": func(req *wire.Request, p *wire.SlotReport) {
-			if req.Op == wire.OpCopy || req.Op == wire.OpHandoff && req.Key != "" {
+			if req.Op == wire.OpCopy || (req.Op == wire.OpHandoff && req.Key != "") {
 				p.Records = nil
 			}
 		},

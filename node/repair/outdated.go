@@ -60,7 +60,7 @@ func (b *Backfill) findOutdatedKeys(ctx context.Context, slots []int, from recor
 			return nil, err
 		}
 		for _, l := range lines {
-			if l.Void || !l.Deleted && !b.isCurrent(l) { // a void may lie above a value
+			if l.Void || (!l.Deleted && !b.isCurrent(l)) { // a void may lie above a value
 				keys[l.Key] = true
 			}
 		}

@@ -81,7 +81,7 @@ func (s *sweeper[ID]) startDue(ctx context.Context, began time.Time, found map[I
 	for id, keys := range found {
 		t := cmp.Or(s.tasks[id], &task{since: began})
 		tasks[id] = t
-		if view == nil || t.tries > s.quickRetries && began.Sub(t.tried) < s.retry {
+		if view == nil || (t.tries > s.quickRetries && began.Sub(t.tried) < s.retry) {
 			continue
 		}
 		found[id] = slices.DeleteFunc(keys, func(key string) bool {

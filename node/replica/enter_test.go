@@ -243,8 +243,8 @@ func TestPagesThatEndAtDifferentKeys(t *testing.T) {
 			resp := pulled(node+"/disk-"+node, j.old, history)
 			for _, key := range keys {
 				v, ok := held[node][key]
-				if !ok || req.Op == wire.OpHandoff && (req.Slot != slot || key <= req.After) ||
-					req.Op == wire.OpCopy && !slices.Contains(req.Keys, key) {
+				if !ok || (req.Op == wire.OpHandoff && (req.Slot != slot || key <= req.After)) ||
+					(req.Op == wire.OpCopy && !slices.Contains(req.Keys, key)) {
 					continue
 				}
 				if resp.Report.More = len(resp.Report.Records) == page[node]; resp.Report.More {

@@ -58,5 +58,5 @@ func (r *Replica) fenceCovers(slot int, ballot record.Version) bool {
 // headSuffices reports whether bare can stand for the record of key. Beyond a plain head, it can if the fence covers
 // the version, and so any ballot up to it.
 func (r *Replica) headSuffices(key string, h store.Head) bool {
-	return h.Plain() || !h.Damaged && !h.Marked && r.fenceCovers(hashring.SlotOf(key), h.Version)
+	return h.Plain() || (!h.Damaged && !h.Marked && r.fenceCovers(hashring.SlotOf(key), h.Version))
 }

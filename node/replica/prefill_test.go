@@ -151,7 +151,7 @@ func TestPrefillLeavesNothingToCopy(t *testing.T) {
 			c.Move("a", "b", "d")
 			c.awaitInSync()
 			c.WantSame("a", "b", "d")
-			if pages, copies, compared := c.counts(); pages < 3 || pages > 6 || copies != large || large == 0 && compared > 0 {
+			if pages, copies, compared := c.counts(); pages < 3 || pages > 6 || copies != large || (large == 0 && compared > 0) {
 				t.Errorf("with %d large values: %d pages of scans, %d copies, %d records compared", large, pages, copies, compared)
 			}
 		})

@@ -286,7 +286,7 @@ func TestCatchingUpGoesOnWithWhatCame(t *testing.T) {
 		j := join(t, st, func(j *joining, node string, req *wire.Request) *wire.Response {
 			history := []*placement.ReplicaSet{j.old, req.ReplicaSet}
 			switch {
-			case node != "b" || req.Key == "" && req.Slot != slot:
+			case node != "b" || (req.Key == "" && req.Slot != slot):
 				return pulled(node+"/disk-"+node, j.old, history)
 			case req.Op == wire.OpHandoff:
 				return pulled("b/disk-b", j.old, history, recs...)

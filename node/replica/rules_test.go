@@ -31,7 +31,7 @@ func (f *fixture) step(s step) wire.Response {
 		req = &wire.Request{Op: s.op, ReplicaSet: f.replicas("k"), Key: "k", Ballot: ver(s.at)}
 	}
 	r := <-f.send(req)
-	if r.Status != s.want || s.want == wire.Rejected && r.Version != ver(s.above) {
+	if r.Status != s.want || (s.want == wire.Rejected && r.Version != ver(s.above)) {
 		f.t.Fatalf("op %d at %d: %v above %v (%s), want %v above %v", s.op, s.at, r.Status,
 			r.Version, r.Detail, s.want, ver(s.above))
 	}
@@ -279,8 +279,8 @@ func TestWatermarkStandsForTombstones(t *testing.T) {
 		for i, want := range []bool{true, false, true, false} {
 			r := f.want(&wire.Request{Op: wire.OpRead, ReplicaSet: f.replicas("k"),
 				Key: keys[i], HeadOnly: true}, wire.OK)
-			if r.Collected != want || want && r.Record.Version != ver(30) || !want &&
-				r.Record.Version != ver(10*(i+1)) {
+			if r.Collected != want || (want && r.Record.Version != ver(30)) || (!want &&
+				r.Record.Version != ver(10*(i+1))) {
 				t.Errorf("read of key %d = %+v, virtual should be %v", i, r, want)
 			}
 		}

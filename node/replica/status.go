@@ -43,7 +43,7 @@ func (r *Replica) slotStatuses(sharedWith string) []wire.SlotStatus {
 		if s == nil || s.InSync == nil {
 			continue
 		}
-		if sharedWith == "" || s.Ready() && s.Promised.Has(r.self) && s.Promised.Has(sharedWith) {
+		if sharedWith == "" || (s.Ready() && s.Promised.Has(r.self) && s.Promised.Has(sharedWith)) {
 			all = append(all, wire.SlotStatus{Slot: slot, InSync: s.InSync.Epoch, Current: s.Ready(),
 				Watermark: s.Watermark, Digest: r.store.Digest(slot)})
 		}

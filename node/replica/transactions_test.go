@@ -19,7 +19,7 @@ func TestReadsLearnOfATransactionsIntent(t *testing.T) {
 		want := func(after string, inTransaction bool) {
 			t.Helper()
 			if r := f.want(f.readUpTo("k", record.Version{}), wire.OK); r.InTransaction != inTransaction ||
-				r.InTransaction && r.Accepted {
+				(r.InTransaction && r.Accepted) {
 				t.Errorf("after %s: InTransaction is %v, Accepted %v", after, r.InTransaction, r.Accepted)
 			}
 		}

@@ -47,7 +47,7 @@ func TestSecondProcessOfAnIDIsRefused(t *testing.T) {
 				return nil
 			}
 			other := findDouble(t.Context(), "n1", "a:1", "own", ask, probe, slog.New(slog.DiscardHandler))
-			if found := other != nil; found != tt.refused || found && other.Addr != tt.answers {
+			if found := other != nil; found != tt.refused || (found && other.Addr != tt.answers) {
 				t.Errorf("findDouble = %+v, want the one at %s: %v", other, tt.answers, tt.refused)
 			}
 		})

@@ -29,7 +29,7 @@ func (s *subject) tells(q asof.Query, counts func(int) store.Counts) string {
 		if err != nil {
 			s.Fatalf("Past(%+v): %v", q, err)
 		}
-		if len(lines) > q.Most || len(lines) == 0 && next != nil {
+		if len(lines) > q.Most || (len(lines) == 0 && next != nil) {
 			s.Fatalf("Past(%+v) has %d lines, and goes on at %v", q, len(lines), next)
 		}
 		for _, l := range lines {

@@ -176,7 +176,7 @@ func (m *model) compare(s *subject) {
 			if h, back := m.forgotten[r.Key]; !back || !same(r, h) {
 				walked++
 			}
-			if r.Key <= last || !same(r, m.records[r.Key]) && !same(r, m.forgotten[r.Key]) {
+			if r.Key <= last || (!same(r, m.records[r.Key]) && !same(r, m.forgotten[r.Key])) {
 				s.Errorf("Heads(%d) gave %v after %q, want %v", slot, r, last, m.records[r.Key])
 			}
 			last = r.Key
@@ -287,7 +287,7 @@ func (s *subject) watch(ctx context.Context, w, keys int) {
 			key := fmt.Sprintf("%d-%d", w, k)
 			h, _ := s.store.Head(key)
 			r, ok, err := s.store.Get(key)
-			if err != nil || ok && string(r.Value) != fmt.Sprint(r.Version.HLC) ||
+			if err != nil || (ok && string(r.Value) != fmt.Sprint(r.Version.HLC)) ||
 				r.Version.HLC < h.Version.HLC || h.Version.HLC < seen[k] {
 				s.Errorf("Get(%q) = %v, %v, %v after Head %v and version %d", key, r, ok, err, h,
 					seen[k])

@@ -46,7 +46,7 @@ func withACLs(consul http.Handler) http.Handler {
 		r.Body = io.NopCloser(bytes.NewReader(body))
 		var ops api.TxnOps
 		isQuestion := r.URL.Path == "/v1/txn" && json.Unmarshal(body, &ops) == nil && !slices.ContainsFunc(ops, func(op *api.TxnOp) bool {
-			return op.KV == nil || op.KV.Verb != api.KVCheckIndex && op.KV.Verb != api.KVCheckNotExists
+			return op.KV == nil || (op.KV.Verb != api.KVCheckIndex && op.KV.Verb != api.KVCheckNotExists)
 		})
 		switch {
 		case r.URL.Path == "/v1/internal/acl/authorize":
@@ -61,7 +61,7 @@ func withACLs(consul http.Handler) http.Handler {
 			var result api.TxnResponse
 			for i, op := range ops {
 				what := "failed index check"
-				if !isKnown || op.KV.Verb == api.KVCheckNotExists && !mayWrite(op.KV.Key) {
+				if !isKnown || (op.KV.Verb == api.KVCheckNotExists && !mayWrite(op.KV.Key)) {
 					what = "Permission denied: token with AccessorID 'accessor-of-" + token + "' lacks permission"
 				}
 				result.Errors = append(result.Errors, &api.TxnError{OpIndex: i, What: what})

@@ -156,7 +156,7 @@ func (b *backupRun) run(ctx context.Context) error {
 		if blobstore.IsFull(err) && b.keepDays > 0 {
 			err = b.saveAfterFreeingSpace(ctx, err)
 		}
-		if attempt == backupAttempts || !errors.Is(err, fs.ErrExist) && !errors.Is(err, errFolderMoved) {
+		if attempt == backupAttempts || (!errors.Is(err, fs.ErrExist) && !errors.Is(err, errFolderMoved)) {
 			break
 		} else if errors.Is(err, fs.ErrExist) {
 			err = fmt.Errorf("%s has another backup of the same second", b.place)

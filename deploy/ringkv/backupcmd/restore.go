@@ -261,7 +261,7 @@ func (r *restoreRun) restoreOwners(ctx context.Context, folders json.RawMessage)
 		err := r.Gateway.Call(ctx, client.Request{Path: "/v1/kv/" + folder,
 			Query: url.Values{"keys": {""}, "separator": {"/"}}}, &names)
 		if client.FailureOf(err).Missing ||
-			err == nil && !slices.ContainsFunc(names, changes) {
+			(err == nil && !slices.ContainsFunc(names, changes)) {
 			continue
 		}
 		table.LeaveToConsul(folder)

@@ -168,7 +168,7 @@ func (r *restoreRun) errUnknown() error {
 }
 
 func (r *restoreRun) selects(key string) bool {
-	return r.only == "" || key == r.only || strings.HasSuffix(r.only, "/") && strings.HasPrefix(key, r.only)
+	return r.only == "" || key == r.only || (strings.HasSuffix(r.only, "/") && strings.HasPrefix(key, r.only))
 }
 
 // mayOverlap reports whether -only may select keys of a name from client.NameFolders, which need not be a folder's.

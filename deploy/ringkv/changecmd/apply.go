@@ -154,7 +154,7 @@ func (a *applyRun) propose(ctx context.Context, add func(guards.Proposal) error)
 		return err
 	}
 	a.FindRivals(ctx, a.folder, func(key string) bool {
-		return files.Has(key) || a.scope.Delete && strings.HasPrefix(key, a.folder)
+		return files.Has(key) || (a.scope.Delete && strings.HasPrefix(key, a.folder))
 	})
 	a.Rest = plan.NewRestOfFolder(a.folder, a.scope.Delete, a.MaxBytes)
 	if err := client.ForEach(a.Gateway.Records(ctx, a.folder), func(now record.Record) error {

@@ -57,7 +57,7 @@ func through(s clitest.Shell, intercept func(w http.ResponseWriter, r *http.Requ
 	proxy := http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		if r.Body = io.NopCloser(bytes.NewReader(body)); strings.HasPrefix(r.URL.Path, "/undo/") ||
-			strings.HasPrefix(r.URL.Path, "/apply/") && bytes.Contains(body, []byte(`"key"`)) {
+			(strings.HasPrefix(r.URL.Path, "/apply/") && bytes.Contains(body, []byte(`"key"`))) {
 			intercept(w, r, string(body), forward)
 		} else {
 			forward.ServeHTTP(w, r)

@@ -17,7 +17,7 @@ func keepForm(old, saved []byte) (value []byte, reverted []string) {
 	savedText, savedEncoding := valuetext.Decode(saved)
 	isUnicode := oldEncoding != valuetext.EightBit && oldEncoding != valuetext.Binary
 	// These are changes that keepForm can't undo, or that may be meant. likelyAccident warns of them.
-	if oldEncoding.IsUTF16() && !savedEncoding.IsUTF16() || savedEncoding.IsUTF16() && !isUnicode {
+	if (oldEncoding.IsUTF16() && !savedEncoding.IsUTF16()) || (savedEncoding.IsUTF16() && !isUnicode) {
 		return saved, nil
 	}
 	was, text := string(oldText), string(savedText)
@@ -29,11 +29,11 @@ func keepForm(old, saved []byte) (value []byte, reverted []string) {
 	// An edit that does nothing but remove a mark or carriage returns is a cleanup, and is meant.
 	addsNoMark := savedEncoding == oldEncoding || savedEncoding == valuetext.UTF8
 	isCleanup := addsNoMark && (text == was || text == withLF(was))
-	if oldEncoding == valuetext.Binary || savedEncoding == valuetext.Binary || isCleanup || text == "" && addsNoMark {
+	if oldEncoding == valuetext.Binary || savedEncoding == valuetext.Binary || isCleanup || (text == "" && addsNoMark) {
 		return valuetext.Encode([]byte(text), savedEncoding), nil
 	}
 	encoding := savedEncoding
-	mayConvert := isUnicode && savedEncoding != valuetext.EightBit || savedEncoding == valuetext.MarkedUTF8
+	mayConvert := (isUnicode && savedEncoding != valuetext.EightBit) || savedEncoding == valuetext.MarkedUTF8
 	if mayConvert && savedEncoding != oldEncoding {
 		encoding, reverted = oldEncoding, []string{fmt.Sprintf("saved %s in place of %s", savedEncoding, oldEncoding)}
 	}

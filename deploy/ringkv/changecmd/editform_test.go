@@ -47,7 +47,7 @@ func TestEditKeepsTheFormOfAValue(t *testing.T) {
 			}
 			status, _, errs := c.Ringkv("edit", "k")
 			if got := c.Expect(0, "", "get", "k"); status != 0 || got != tt.stored ||
-				!strings.Contains(errs, tt.warning) || tt.warning == "" && strings.Contains(errs, "the editor") {
+				!strings.Contains(errs, tt.warning) || (tt.warning == "" && strings.Contains(errs, "the editor")) {
 				t.Errorf("%q: exit status %d, and the value %q:\n%s", tt, status, got, errs)
 			}
 		}

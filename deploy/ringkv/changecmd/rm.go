@@ -94,7 +94,7 @@ func runRm(ctx context.Context, c cli.Call, undoWords []string) error {
 	readErr := c.Gateway.CheckExists(ctx, c.Arg())
 	var err error
 	// A folder may also be a key, as Consul's UI creates it. To delete only that isn't what is meant.
-	if errors.Is(readErr, client.ErrNoKey) || readErr == nil && strings.HasSuffix(c.Arg(), "/") {
+	if errors.Is(readErr, client.ErrNoKey) || (readErr == nil && strings.HasSuffix(c.Arg(), "/")) {
 		err = refuseFolder(ctx, c, readErr == nil)
 	}
 	run := c.Gateway.BeginRun()

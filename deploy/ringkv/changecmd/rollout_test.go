@@ -237,7 +237,7 @@ func rollOutWithFault(f *clitest.Fleet, fault rolloutFault, n int) (happened boo
 	var then rollout.Status
 	stops := false
 	f.Interfere(func(r *http.Request, serve func()) {
-		if r.Method == http.MethodDelete || requests.Load() == 0 && r.Method != http.MethodPut ||
+		if r.Method == http.MethodDelete || (requests.Load() == 0 && r.Method != http.MethodPut) ||
 			requests.Add(1) != int64(n) {
 			serve()
 			return
@@ -258,11 +258,11 @@ func rollOutWithFault(f *clitest.Fleet, fault rolloutFault, n int) (happened boo
 	ok := status == 0 && f.Had() == allChanged && stored == "new"
 	if stops {
 		most := wavesThen + 1 // the look that was under way at the fault may still begin one wave
-		if strings.HasSuffix(f.T.Name(), "aborts") || strings.HasSuffix(f.T.Name(), "hangs") && !strings.Contains(at, "PUT") {
+		if strings.HasSuffix(f.T.Name(), "aborts") || (strings.HasSuffix(f.T.Name(), "hangs") && !strings.Contains(at, "PUT")) {
 			most = wavesThen
 		}
 		ok = stored == "old" && afterwards == f.Had() && waves >= wavesThen && waves <= most &&
-			(status == 3 || status == 1 && (waves == 0 || strings.Contains(printed, "all waves have passed")))
+			(status == 3 || (status == 1 && (waves == 0 || strings.Contains(printed, "all waves have passed"))))
 	}
 	if !ok || runningRollout(f).ID != "" {
 		f.T.Fatalf("%s: status %d, and %q is stored. After %v the machines have had %s, and in the end %s:\n%s", at,

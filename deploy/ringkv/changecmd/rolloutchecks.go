@@ -88,7 +88,7 @@ func (s serviceChecks) read(ctx context.Context) (checkedNodes, error) {
 	nodes := checkedNodes{}
 	for _, e := range instances {
 		n, known := nodes[strings.ToLower(e.Node.Node)]
-		unchecked := known && n.checks == nil ||
+		unchecked := (known && n.checks == nil) ||
 			!slices.ContainsFunc(e.Checks, func(c consulCheck) bool { return c.ServiceID != "" })
 		for _, c := range e.Checks {
 			if !known || c.ServiceID != "" { // each instance repeats the checks of its node

@@ -121,7 +121,7 @@ func (r *rolloutRun) brokenEarlier(nodes checkedNodes, sameChange bool) (names [
 	for _, attempt := range r.status.Earlier {
 		for name, warnings := range attempt.Reached {
 			checks := nodes.checksOf(name)
-			counts := r.status.Began.Sub(attempt.Time) < recentAttempt || attempt.Repeated && !checks.IsWithdrawn()
+			counts := r.status.Began.Sub(attempt.Time) < recentAttempt || (attempt.Repeated && !checks.IsWithdrawn())
 			if counts && (attempt.Repeated || !sameChange) && !checks.InMaintenance() && checks.Failure(warnings) != "" {
 				names = append(names, name)
 			}

@@ -34,7 +34,7 @@ func (r *rolloutRun) checkUntested(ctx context.Context, isLast bool) (done bool,
 	var unread []string
 	read, began := r.judge.Read(), time.Now()
 	for i, key := range r.keys {
-		if wasLast, asked := r.unwatched[key]; !read.Has(i) && (!asked || isLast && !wasLast) {
+		if wasLast, asked := r.unwatched[key]; !read.Has(i) && (!asked || (isLast && !wasLast)) {
 			unread = append(unread, key)
 		}
 	}
@@ -69,7 +69,7 @@ func (r *rolloutRun) checkUnwatched(ctx context.Context, key string, isLast bool
 	_, err := r.gateway.FetchJSON(ctx, client.Request{Path: "/readers", Query: url.Values{"key": {key}}}, &page)
 	for _, w := range page.Readers {
 		mayBeMirror := isNew && strings.HasPrefix(r.folder, w.Key)
-		if !w.InRollout && (isLast && !mayBeMirror || !w.Prefix) {
+		if !w.InRollout && ((isLast && !mayBeMirror) || !w.Prefix) {
 			return fmt.Errorf("no machine of %s reads %s, so the client at %s would get it untested. Roll that key out "+
 				"when the client's machine takes part, or apply it without -rollout", output.Printable(r.plan.Service),
 				output.Printable(key),

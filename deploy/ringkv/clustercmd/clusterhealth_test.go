@@ -248,7 +248,7 @@ func (tt healthCase) check(c clitest.Cluster) {
 	for _, path := range []string{"/readyz", "/health-check"} {
 		r := c.Client.Do(t.Context(), "GET", c.Addr, path, nil)
 		if (r.Status == http.StatusOK) != (tt.unready == "") ||
-			path == "/readyz" && !strings.Contains(r.Text, tt.unready) {
+			(path == "/readyz" && !strings.Contains(r.Text, tt.unready)) {
 			t.Errorf("%s: %v, want %q", path, r, tt.unready)
 		}
 	}

@@ -101,7 +101,7 @@ func awaitFailingCheck(c clitest.Cluster, t *testing.T, id, reason string) {
 			if check.ServiceID == clitest.NodeService+"-"+id {
 				critical := check.Status == api.HealthCritical
 				ran = ran && (!critical || check.Output != "")
-				fails = fails || critical && strings.Contains(check.Output, reason)
+				fails = fails || (critical && strings.Contains(check.Output, reason))
 				err = errors.Join(err, fmt.Errorf("%s is %s: %s", check.CheckID, check.Status, check.Output))
 			}
 		}
@@ -143,7 +143,7 @@ func TestClusterFoundedByMistake(t *testing.T) {
 				}
 				// Consul's routes answer as Consul does, in plain text.
 				if r.Status < 500 || !strings.Contains(r.Text, "two clusters") ||
-					!strings.HasPrefix(path, "/v1/") && (r.Status != 503 || r.Error != "no_ring") {
+					(!strings.HasPrefix(path, "/v1/") && (r.Status != 503 || r.Error != "no_ring")) {
 					return fmt.Errorf("GET %s = %.300v, want no_ring", path, r)
 				}
 			}

@@ -33,7 +33,7 @@ func idleTime(c checkpoint.Checkpoint) (idle time.Duration) {
 // IsBehind reports whether a mirror, or an earlier one of its chain, needs attention for its lag.
 func IsBehind(c checkpoint.Checkpoint) bool {
 	hasReadSource := !c.LastRead().IsZero()
-	return idleTime(c) >= maxMirrorLag || hasReadSource && mirror.AgeOf(c.Time) >= maxMirrorLag
+	return idleTime(c) >= maxMirrorLag || (hasReadSource && mirror.AgeOf(c.Time) >= maxMirrorLag)
 }
 
 func mirrorTodos(lags []MirrorLag) (todos []diagnosis.Todo) {

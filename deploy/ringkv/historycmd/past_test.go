@@ -531,7 +531,7 @@ func TestUndoInTrouble(t *testing.T) {
 				tt.after}} // the rows count requests as keys
 			out, _, err := c.PlayOver(link, undoAnHour(interrupt, true, yes), "many/")
 			if rows := strings.Count(out, "put back"); rows != tt.rows || (err == nil) != (tt.err == "") ||
-				err != nil && !strings.Contains(err.Error(), tt.err) {
+				(err != nil && !strings.Contains(err.Error(), tt.err)) {
 				t.Errorf("%s: %d rows, %v, want %d, %s", tt.name, rows, err, tt.rows, tt.err)
 			}
 			n := strings.Count(c.Expect(0, "", "export", "many/"), `"value":"old"`) - 500

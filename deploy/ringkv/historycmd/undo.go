@@ -252,7 +252,7 @@ func (u *undoRun) list(ctx context.Context, add func(keyspace.Change) error) err
 	addIfSelected := func(ch keyspace.Change) error {
 		hasThatTime := u.only.IsOneTime() && u.only.Has(ch.First.Version)
 		isSelected, err := u.only.Select(cmp.Or(ch.First.Known, ch.First.Version), !ch.First.IsPut(), &seen)
-		if err != nil || !hasThatTime && !isSelected {
+		if err != nil || (!hasThatTime && !isSelected) {
 			return err
 		}
 		if hasThatTime {
@@ -283,7 +283,7 @@ func (u *undoRun) isAtDestination(key string) bool { return len(u.Args) > 1 && !
 // isInSource reports whether the first argument names a key, or its folder.
 func (u *undoRun) isInSource(key string) bool {
 	source := u.Arg()
-	return key == source || source == "" || source == cli.AsFolder(source) && strings.HasPrefix(key, source)
+	return key == source || source == "" || (source == cli.AsFolder(source) && strings.HasPrefix(key, source))
 }
 
 // prepareChange is the end of prepare for -change.

@@ -87,7 +87,7 @@ func TestAdoptAndRelease(t *testing.T) {
 			clitest.PipeIn(t, "y\n") // which is no terminal
 			clitest.NewSession(t).Expect(tt.status, tt.out, tt.says, strings.Fields(tt.args)...)
 			got := requests()
-			if len(got) != len(tt.responses) || tt.last != "" && got[len(got)-1] != "POST /folders?"+tt.last {
+			if len(got) != len(tt.responses) || (tt.last != "" && got[len(got)-1] != "POST /folders?"+tt.last) {
 				t.Errorf("the requests are %q, want %d, the last with %q", got, len(tt.responses), tt.last)
 			}
 		})

@@ -156,7 +156,7 @@ func (f *mirrorFlags) check(c cli.Call) error {
 	}
 	for _, prefix := range f.exclude {
 		// A prefix that is written in full would match nothing, and its keys would be copied.
-		isInFull := strings.HasPrefix(prefix, "/") || !f.all && strings.HasPrefix(prefix, c.Arg())
+		isInFull := strings.HasPrefix(prefix, "/") || (!f.all && strings.HasPrefix(prefix, c.Arg()))
 		if isInFull || keyname.Check(prefix) != nil {
 			return fmt.Errorf("-exclude %q: name what follows the folder, such as private/ for app/private/", prefix)
 		}

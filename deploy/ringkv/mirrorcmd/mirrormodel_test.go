@@ -178,7 +178,7 @@ func (k *modelKey) explain(value string, floor time.Time) *modelWrite {
 	for _, w := range k.writes {
 		// An expiry time is in whole seconds.
 		mayHaveExpired := w.ttl > 0 && time.Since(w.began) > w.ttl-time.Second
-		if !w.hasFailed && !w.endedBefore(floor) && (w.value == value || value == "" && mayHaveExpired) {
+		if !w.hasFailed && !w.endedBefore(floor) && (w.value == value || (value == "" && mayHaveExpired)) {
 			return w
 		}
 	}
@@ -239,7 +239,7 @@ func (k *modelKey) checkCopy(value string, claimed time.Time) error {
 		return fmt.Errorf("the copy has %q, which no GET could have returned", value)
 	}
 	w := k.explain(value, k.floor)
-	if w == nil || value != "" && w.wasCopied && w != k.copied {
+	if w == nil || (value != "" && w.wasCopied && w != k.copied) {
 		return fmt.Errorf("the copy has gone back to %q", value)
 	}
 	floor := slices.MaxFunc([]time.Time{k.floor, k.lastTimelyBeginBefore(claimed)}, time.Time.Compare)

@@ -153,7 +153,7 @@ func (s *search) explainNoMatch() {
 // searchValue prints the matches in one value.
 func (s *search) searchValue(rec record.Record, out *bufio.Writer, isTerminal bool) (err error) {
 	text, encoding := valuetext.Decode(rec.Value)
-	s.sawTyped = s.sawTyped || !s.matched && len(s.typed) > 0 && bytes.Contains(text, s.typed)
+	s.sawTyped = s.sawTyped || (!s.matched && len(s.typed) > 0 && bytes.Contains(text, s.typed))
 	number, isFirst := 0, true
 	for line := range bytes.Lines(text) {
 		line = bytes.TrimSuffix(line, []byte("\n"))
@@ -192,7 +192,7 @@ func (s *search) matches(line []byte, encoding valuetext.Encoding) bool {
 		return s.pattern.Match(line)
 	}
 	hasPrintedEscape := strings.Contains(s.pattern.String(), `\\x`) // as after -F with a line that grep has printed
-	return s.pattern.Match(invalidAsLatin1(line)) || hasPrintedEscape && s.pattern.Match(escapeInvalid(line))
+	return s.pattern.Match(invalidAsLatin1(line)) || (hasPrintedEscape && s.pattern.Match(escapeInvalid(line)))
 }
 
 // printKey reports a value that matches, without its lines.

@@ -112,7 +112,7 @@ func listDetails(ctx context.Context, c cli.Call, recursive bool) (err error) {
 				defer progress.Finish()
 				return client.ForEach(l.All(ctx), func(e client.Entry) error {
 					progress.Add(1)
-					sawFolder = sawFolder || e.IsFolder && e.Key == c.Arg()+"/"
+					sawFolder = sawFolder || (e.IsFolder && e.Key == c.Arg()+"/")
 					return add(describeEntry(e))
 				})
 			}, func(_ context.Context, row string) (string, error) { return row, nil })

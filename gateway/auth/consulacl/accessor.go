@@ -76,7 +76,7 @@ func (ac *Control) CachedAccessor(_ context.Context, token string) string {
 
 // mayFindToken reports whether a question to Consul about a token could succeed.
 func (ac *Control) mayFindToken(id hash) bool {
-	if acls := ac.acls.Load(); ac.outage.Load() != nil || acls != nil && !*acls {
+	if acls := ac.acls.Load(); ac.outage.Load() != nil || (acls != nil && !*acls) {
 		return false
 	}
 	r, fresh := ac.lookUp(id, validity.hash)

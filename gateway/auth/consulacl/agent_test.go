@@ -153,11 +153,11 @@ func onlyReads(t *testing.T, addr string) string {
 		if err != nil { // the caller has timed out
 			return
 		}
-		reads := r.Method == "GET" || r.Method == "POST" && r.URL.Path == "/v1/internal/acl/authorize"
+		reads := r.Method == "GET" || (r.Method == "POST" && r.URL.Path == "/v1/internal/acl/authorize")
 		if r.Method == "PUT" && r.URL.Path == "/v1/txn" {
 			var ops api.TxnOps
 			reads = json.Unmarshal(body, &ops) == nil && !slices.ContainsFunc(ops, func(op *api.TxnOp) bool {
-				return op.KV == nil || op.KV.Verb != api.KVCheckIndex && op.KV.Verb != api.KVCheckNotExists
+				return op.KV == nil || (op.KV.Verb != api.KVCheckIndex && op.KV.Verb != api.KVCheckNotExists)
 			})
 		}
 		if !reads {

@@ -11,7 +11,7 @@ import (
 )
 
 // Free reports whether the client is unrestricted: authentication is off, or the client is trusted.
-func (c Client) Free() bool { return c.control == nil || c.byAuto && !*c.control.acls.Load() }
+func (c Client) Free() bool { return c.control == nil || (c.byAuto && !*c.control.acls.Load()) }
 
 // Anonymous reports whether the client is subject to ACLs and sent no token.
 func (c Client) Anonymous() bool { return c.token == anonymous && !c.Free() }

@@ -196,7 +196,7 @@ const anonymous = "anonymous"
 func (ac *Control) classify(r Request, acls *bool) (Client, error) {
 	token := strings.TrimSpace(r.Token) // as HTTP does to header values
 	dependsOnACLs := ac.Trust.Auto() && ac.Consul != nil
-	if !ac.Trust.On() || r.Trusted && !dependsOnACLs {
+	if !ac.Trust.On() || (r.Trusted && !dependsOnACLs) {
 		return Client{}, nil
 	}
 	if dependsOnACLs && acls == nil {

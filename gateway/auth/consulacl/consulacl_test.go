@@ -64,7 +64,7 @@ func TestWhoIsJudgedHow(t *testing.T) {
 		} else if c.Free() {
 			got = "free"
 		}
-		if !errors.Is(err, tt.kind) || !strings.Contains(got, tt.want) || err == nil && got != tt.want {
+		if !errors.Is(err, tt.kind) || !strings.Contains(got, tt.want) || (err == nil && got != tt.want) {
 			t.Errorf("%s: %q, want %q", tt.name, got, tt.want)
 		}
 	}

@@ -32,7 +32,7 @@ func (ac *Control) Describe(ctx context.Context, token string) (accessor, descri
 	}
 	_, unknown := errors.AsType[forbiddenError](err)
 	status, answered := errors.AsType[api.StatusError](err) // 401 if ACLs are disabled
-	if unknown || answered && status.Code < 500 && status.Code != http.StatusTooManyRequests {
+	if unknown || (answered && status.Code < 500 && status.Code != http.StatusTooManyRequests) {
 		err = nil
 	}
 	return "", "", err

@@ -23,7 +23,7 @@ func TestListsNeedWhatTheyNeedInARealConsul(t *testing.T) {
 			for _, prefix := range []string{"", "read/", "list", "list/", "list/a", "list/read/", "write/", "exact"} {
 				_, _, inConsul := agent.NewClient(token.SecretID).KV().Keys(prefix, "", nil)
 				err := client.MayList(t.Context(), prefix)
-				if (err == nil) != (inConsul == nil) || err != nil && !errors.Is(err, ErrDenied) {
+				if (err == nil) != (inConsul == nil) || (err != nil && !errors.Is(err, ErrDenied)) {
 					t.Errorf("with the policy %v, MayList(%q) = %v, and Consul says %v", hasPolicy, prefix, err, inConsul)
 				}
 			}

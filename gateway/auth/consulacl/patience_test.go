@@ -108,7 +108,7 @@ func TestPatienceIsBounded(t *testing.T) {
 			for i := range maxWaiting {
 				requests.Go(func() {
 					took, err := patiently(t.Context(), ac, token, fmt.Sprint("doc/", i))
-					if !errors.Is(err, ErrNotKnown) || took != 0 && took != maxStall {
+					if !errors.Is(err, ErrNotKnown) || (took != 0 && took != maxStall) {
 						t.Errorf("after %v: %v, want that nothing is known, at once or after %v", took, err, maxStall)
 					}
 					waited.Add(int64(took / maxStall))

@@ -210,7 +210,7 @@ func (c *Callers) fetch(ctx context.Context) (answered bool) {
 	close(c.polled)
 	c.polled = make(chan struct{})
 	c.mu.Unlock()
-	if c.opt.Memory == nil || !changed && !c.unsaved {
+	if c.opt.Memory == nil || (!changed && !c.unsaved) {
 		return answered
 	}
 	err = c.save()

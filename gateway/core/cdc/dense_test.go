@@ -55,7 +55,7 @@ func TestACatchUpListsDenseChangesAndSendsNoOthers(t *testing.T) {
 			t.Fatalf("%d changes are sent as %d records (%v)", len(lines), len(sink.records), err)
 		}
 		for i, rec := range sink.records {
-			if rec.Key != lines[i].Key || rec.Deleted != lines[i].Deleted || !rec.Deleted && string(rec.Value) != rec.Key {
+			if rec.Key != lines[i].Key || rec.Deleted != lines[i].Deleted || (!rec.Deleted && string(rec.Value) != rec.Key) {
 				t.Fatalf("%s is sent as %+v", lines[i].Key, rec)
 			}
 		}

@@ -19,7 +19,7 @@ func TestAProgressIsBoundedAndNeverTooLate(t *testing.T) {
 	}
 	p.add("", time.Unix(stages, 0))
 	for i := range stages + 1 {
-		if got := p.since(key(i)); got.IsZero() || got.Unix() > int64(i) || i > stages-10 && got.Unix() != int64(i) {
+		if got := p.since(key(i)); got.IsZero() || got.Unix() > int64(i) || (i > stages-10 && got.Unix() != int64(i)) {
 			t.Fatalf("since(%s) = %d", key(i), got.Unix())
 		}
 	}

@@ -30,7 +30,7 @@ func (s *recentRecords) add(rec record.Record) (isNew bool) {
 	digest := foldercache.Digest(rec.Key, rec.Known(), rec.Expires)
 	_, isNewer := s.newer[digest]
 	_, isOlder := s.older[digest]
-	if s.newer == nil || len(s.newer) == generationStep+s.taken && !s.grow() {
+	if s.newer == nil || (len(s.newer) == generationStep+s.taken && !s.grow()) {
 		s.newer, s.older = map[uint64]struct{}{}, s.newer
 	}
 	s.newer[digest] = struct{}{}

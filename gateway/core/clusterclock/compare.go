@@ -175,7 +175,7 @@ func (c *Clock) outweighs(r *reference, told int64) bool {
 		return false
 	}
 	age := time.Since(r.at)
-	return (time.Duration(told-r.upper)-age).Abs() <= c.opt.MaxSkew || age <= keepFor && c.Offset() == 0
+	return (time.Duration(told-r.upper)-age).Abs() <= c.opt.MaxSkew || (age <= keepFor && c.Offset() == 0)
 }
 
 // choose returns the nodes to ask, those that pass their checks first.

@@ -86,7 +86,7 @@ func race(t *testing.T, seed uint64, dropsAmendments bool) (faults []string) {
 					value := fmt.Sprint(client, "-", i)
 					wrote, err := racers[int(c.random()*float64(len(racers)))](t.Context(), co, value)
 					mu.Lock()
-					if e, ok := errors.AsType[*coordinator.Error](err); !wrote || ok && e.NoEffect {
+					if e, ok := errors.AsType[*coordinator.Error](err); !wrote || (ok && e.NoEffect) {
 						want[value] = 0
 					} else if err == nil {
 						want[value] = 1

@@ -243,7 +243,7 @@ func TestARewriteThatMissesItsQuorumRepeatsNoLoser(t *testing.T) {
 			began := time.Now()
 			rewriter := c.overtaken(2, coordinator.Options{}, func(m message) {
 				isEarly := time.Since(began) < 30*time.Millisecond
-				if isEarly && m.node == "c" || !isEarly && time.Since(began) < cutOffFor {
+				if (isEarly && m.node == "c") || (!isEarly && time.Since(began) < cutOffFor) {
 					m.answer(wire.NotReady)
 				} else {
 					c.deliver(m)

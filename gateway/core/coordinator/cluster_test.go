@@ -319,7 +319,7 @@ func (c *cluster) Send(
 	}
 	down := n.down
 	n.mu.Unlock()
-	if down || req.Op == wire.OpScan && c.scansFail.Load() {
+	if down || (req.Op == wire.OpScan && c.scansFail.Load()) {
 		to <- wire.Reply{Node: id, Err: fmt.Errorf("refused the connection: %w", wire.ErrNotSent)}
 		return
 	}

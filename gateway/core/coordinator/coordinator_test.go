@@ -715,8 +715,8 @@ func TestCheckQuorums(t *testing.T) {
 		{0, 0, "-replicas 0"}, {3, -1, "want at least 2"},
 	} {
 		err := coordinator.CheckQuorums(tt.n, tt.w)
-		if (err == nil) != (tt.want == "") || err != nil &&
-			!strings.Contains(err.Error(), tt.want) {
+		if (err == nil) != (tt.want == "") || (err != nil &&
+			!strings.Contains(err.Error(), tt.want)) {
 			t.Errorf("CheckQuorums(%d, %d) = %v, want %q", tt.n, tt.w, err, tt.want)
 		}
 	}

@@ -44,7 +44,7 @@ type feedPoll struct {
 func (c *Coordinator) isCurrent(ctx context.Context, since *Cursor) bool {
 	ps := &c.feedPolls
 	ps.mu.Lock()
-	if time.Now().Before(ps.restUntil) || ps.next != nil && len(ps.next.cursors) == wire.MaxFeeds {
+	if time.Now().Before(ps.restUntil) || (ps.next != nil && len(ps.next.cursors) == wire.MaxFeeds) {
 		ps.mu.Unlock()
 		return false
 	}
@@ -123,7 +123,7 @@ func (c *Coordinator) pollFeeds(ctx context.Context, cursors []*Cursor) []bool {
 		switch {
 		case (stalled || fan.pending <= spare) && s.Covers(s.View.Generation(), s.Answered):
 			return answered
-		case fan.pending == 0 || stalled && (fan.isSilentFor(c.timing.feedWait) || fan.mayBypassSilentNodes(s, waited)):
+		case fan.pending == 0 || (stalled && (fan.isSilentFor(c.timing.feedWait) || fan.mayBypassSilentNodes(s, waited))):
 			return gaveUp
 		}
 		return keepWaiting

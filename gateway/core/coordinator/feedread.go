@@ -88,8 +88,8 @@ func (r *feedRead) collect() result {
 	}
 	sendTo(first)
 	return r.fan.gather(func(stalled bool, waited time.Duration) result {
-		wantsLateNode := r.opt.AwaitsAll && !r.fan.awaitsOnlySilentNodes() || r.needsEachNode && r.fan.pending > 0
-		if !stalled || wantsLateNode && waited < r.c.timing.feedWait {
+		wantsLateNode := (r.opt.AwaitsAll && !r.fan.awaitsOnlySilentNodes()) || (r.needsEachNode && r.fan.pending > 0)
+		if !stalled || (wantsLateNode && waited < r.c.timing.feedWait) {
 			return keepWaiting
 		}
 		if answersChecked != len(r.s.Parts) && r.s.Covers(r.since.Generation, r.s.Answered) {
@@ -98,7 +98,7 @@ func (r *feedRead) collect() result {
 		answersChecked = len(r.s.Parts)
 		sendTo(len(nodes))
 		isOverdue := answersChecked > 0 && r.fan.isSilentFor(r.c.timing.feedWait)
-		if r.fan.pending == 0 || r.scanMayHelp() && (isOverdue || r.fan.mayBypassSilentNodes(r.s, waited)) {
+		if r.fan.pending == 0 || (r.scanMayHelp() && (isOverdue || r.fan.mayBypassSilentNodes(r.s, waited))) {
 			return tryAgain
 		}
 		return keepWaiting
@@ -128,7 +128,7 @@ func (r *feedRead) candidates() (nodes []placement.Replica, first int, identitie
 	for i := range all {
 		n := located[i]
 		if _, has := r.next.Feeds[all[i]]; !has || n.Addr == "" ||
-			r.opt.From != nil && !r.opt.From(n.ID) {
+			(r.opt.From != nil && !r.opt.From(n.ID)) {
 			continue
 		}
 		place := len(nodes)

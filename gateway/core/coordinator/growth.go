@@ -56,7 +56,7 @@ type stopAnswers struct {
 // lift reports whether the answers show that a stop doesn't apply to the key. One replica's word is enough, since each
 // holds only a part of the folder, and may take an old subfolder for a new one.
 func (a *stopAnswers) lift(stop wire.Stop) bool {
-	return a.exists || !stop.All && slices.Contains(a.spared, stop.Folder)
+	return a.exists || (!stop.All && slices.Contains(a.spared, stop.Folder))
 }
 
 // askAboutStops asks the key's replicas, until each of these stops is lifted or its node has answered. So a write that

@@ -76,7 +76,7 @@ func TestAWatermarkIsNotTakenForTheWriteOfItsVersion(t *testing.T) {
 		absent := func(held record.Record) bool { return !held.Exists() }
 		_, putErr := co.PutIf(t.Context(), valued("k", "v"), absent)
 		rec, err := co.Get(t.Context(), "k", coordinator.ReadOptions{})
-		if err != nil || putErr == nil && !rec.Exists() {
+		if err != nil || (putErr == nil && !rec.Exists()) {
 			t.Errorf("PutIf = %v, and then Get = %q, %v", putErr, rec.Value, err)
 		}
 	})

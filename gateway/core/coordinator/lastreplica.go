@@ -124,12 +124,12 @@ func (l *listing) askOnce(s *listmerge.Round, nodes []placement.Replica, send fu
 	}
 	res := l.fan.gather(func(stalled bool, _ time.Duration) result {
 		maps.DeleteFunc(awaited, func(node string, _ bool) bool { return l.errs.index(node) >= 0 || l.hangs(node) })
-		if l.fan.pending == 0 || stalled && len(awaited) == 0 {
+		if l.fan.pending == 0 || (stalled && len(awaited) == 0) {
 			return answered
 		}
 		return keepWaiting
 	})
-	if open = s.UncoveredSlots(); res != answered || len(open) > 0 && l.overloaded { // overload is no outage
+	if open = s.UncoveredSlots(); res != answered || (len(open) > 0 && l.overloaded) { // overload is no outage
 		return nil, l.newListError("too few nodes say which keys they hold")
 	}
 	return open, nil

@@ -123,7 +123,7 @@ func (p *proposal) changeUnderLatch(f changeFunc, floor record.Version) (before,
 		// answer from the nodes that will report the key's next change.
 		last := l.last.Load()
 		if last.since.After(p.began) && !floor.After(last.record.Version) && p.nodeFilter == nil &&
-			(isRead || p.latch != nil && p.mayDecideOn(last.record)) && f(last.record) == nil {
+			(isRead || (p.latch != nil && p.mayDecideOn(last.record))) && f(last.record) == nil {
 			p.highestSeen = record.Later(p.highestSeen, last.record.Version)
 			if !isRead {
 				p.c.hotKeys.add(p.key)

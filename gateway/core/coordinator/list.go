@@ -271,7 +271,7 @@ func (l *listing) runRound() (*listmerge.Round, []Entry, error) {
 		if res != tryAgain || l.overloaded || !l.backOffList() {
 			// If no node has failed but this try was slow, set timedOut, so that the error reports overload: slow tries
 			// leave too little time for retries.
-			l.timedOut = l.timedOut || len(l.errs) == 0 && time.Since(began) > l.c.timing.slowListRound
+			l.timedOut = l.timedOut || (len(l.errs) == 0 && time.Since(began) > l.c.timing.slowListRound)
 			return nil, nil, l.newListError("too few nodes say which keys they hold")
 		}
 	}
@@ -291,7 +291,7 @@ func (c *Coordinator) readDisputed(ctx context.Context, keys []Entry, disputed [
 			getOptions{stale: opt.Stale, nodeFilter: opt.From, bypassLatch: opt.bypassesLatch(), floor: e.Stored})
 	}
 	for _, i := range disputed {
-		if key := keys[i].Key; record.IsDecisionKey(key) || opt.Skip != nil && opt.Skip(key) {
+		if key := keys[i].Key; record.IsDecisionKey(key) || (opt.Skip != nil && opt.Skip(key)) {
 			continue // leave the key unread; the list then omits it, as it does a deleted key
 		}
 		reads.Go(func() error {

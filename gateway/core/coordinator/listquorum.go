@@ -60,7 +60,7 @@ func (l *listing) collect(s *listmerge.Round) result {
 			enough = min(enough, l.withoutFarthest(s, s.View.Generation(), identities))
 		}
 	}
-	l.allValues = l.allValues || !hasNearZone && l.wanted/all > listReads && l.mayLackAShare(s, all)
+	l.allValues = l.allValues || (!hasNearZone && l.wanted/all > listReads && l.mayLackAShare(s, all))
 	for _, n := range nodes[:enough] {
 		l.send(s, n.ID, n.Addr, n.Slots)
 	}
@@ -112,7 +112,7 @@ func (l *listing) isExpected(node string) bool { return l.asked[node] && !l.c.pe
 
 // isFeedAwaited reports whether a node's answer is worth a wait, so that the node keeps its feed.
 func (l *listing) isFeedAwaited(node string) bool {
-	return l.isExpected(node) || l.keepsAllFeeds && l.asked[node]
+	return l.isExpected(node) || (l.keepsAllFeeds && l.asked[node])
 }
 
 // awaitsLiveNode reports whether an answer is still to come from a node that answers other requests. A silent node counts
@@ -120,7 +120,7 @@ func (l *listing) isFeedAwaited(node string) bool {
 func (l *listing) awaitsLiveNode(s *listmerge.Round) bool {
 	return l.fan.pending > 0 && slices.ContainsFunc(l.nodes, func(n placement.RingNode) bool {
 		isPending := l.asked[n.ID] && s.Parts[placement.Identity(n.ID, n.Disk)] == nil
-		return isPending && (l.isExpected(n.ID) || !l.hangs(n.ID) && l.othersCannotRepair(n.ID))
+		return isPending && (l.isExpected(n.ID) || (!l.hangs(n.ID) && l.othersCannotRepair(n.ID)))
 	})
 }
 
@@ -142,14 +142,14 @@ func (l *listing) gather(s *listmerge.Round, all bool, stragglerWait time.Durati
 	answersChecked, widened := -1, false
 	return l.fan.gather(func(stalled bool, waited time.Duration) result {
 		pending := l.fan.pending > 0
-		if !stalled || pending && (waited < l.c.timing.feedWait && l.follow.Awaits(s, l.isFeedAwaited) ||
-			waited < stragglerWait && l.awaitsLiveNode(s)) {
+		if !stalled || (pending && ((waited < l.c.timing.feedWait && l.follow.Awaits(s, l.isFeedAwaited)) ||
+			(waited < stragglerWait && l.awaitsLiveNode(s)))) {
 			if !all && s.HasQuorum() {
 				return answered
 			}
 			return keepWaiting
 		}
-		if s.HasQuorum() || !pending && l.lineup.nearZone > 0 && s.IsCovered() {
+		if s.HasQuorum() || (!pending && l.lineup.nearZone > 0 && s.IsCovered()) {
 			return answered
 		}
 		if l.askRemaining(s) {
@@ -236,7 +236,7 @@ func (l *listing) discoverReplicaSets(s *listmerge.Round, slots []int) (learned 
 
 // send asks a node for its keys. slots is how many slots it holds.
 func (l *listing) send(s *listmerge.Round, id, addr string, slots int) {
-	if l.asked[id] || l.opt.From != nil && !l.opt.From(id) {
+	if l.asked[id] || (l.opt.From != nil && !l.opt.From(id)) {
 		return
 	}
 	sends := shareOf(len(l.asked), l.lineup, l.opt.Values, l.allValues)

@@ -48,6 +48,6 @@ func (m *tombstoneSums) accept(s *listmerge.Round) bool {
 // first answers had skipped keys, endRound turns checksums off for the rest of the list, which rules out further
 // retries.
 func (m *tombstoneSums) endRound() {
-	m.off = m.off || m.unequal != nil && len(m.unequal.Skipped) > 0
+	m.off = m.off || (m.unequal != nil && len(m.unequal.Skipped) > 0)
 	m.unequal = nil
 }

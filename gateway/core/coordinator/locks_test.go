@@ -226,7 +226,7 @@ func TestAContendedConditionalWriteIsNeverUnknown(t *testing.T) {
 				clients.Wait()
 				// With two replicas, an accept is seldom refused by just one of them.
 				traces := c.count(wire.OpTrace)
-				if unknown.Load() > 0 || traces == 0 && name != "a replica is down" {
+				if unknown.Load() > 0 || (traces == 0 && name != "a replica is down") {
 					t.Errorf("%d writes are unknown, after %d traces", unknown.Load(), traces)
 				}
 				if name != "plain writes" {

@@ -68,7 +68,7 @@ func (a *attempt) resolveOutcome() result {
 		return rejected
 	case outcome == lineage.Committed && o.quorumSize >= a.acceptsNeeded():
 		// History repeats a rewrite at its Origin, unless it has an expiry.
-		isOnQuorum := held.Version == sent.Version || held.Known() == sent.Version && held.Expires == 0
+		isOnQuorum := held.Version == sent.Version || (held.Known() == sent.Version && held.Expires == 0)
 		if !isOnQuorum {
 			o.keepWrite(sent)
 		}
@@ -140,7 +140,7 @@ func (a *attempt) failure(res result) *Error {
 		return a.o.failure(len(a.accepted), a.o.quorumSize, "hold the newest value")
 	}
 	hasLost := res == rejected && (a.op == wire.OpAccept || !a.o.maybeStored)
-	if res != unknown && !a.copyInDoubt || hasLost {
+	if (res != unknown && !a.copyInDoubt) || hasLost {
 		return a.o.failure(len(a.accepted), a.acceptsNeeded(), "stored it")
 	}
 	e := a.o.failure(len(a.accepted), a.acceptsNeeded(), "are known to have stored it")

@@ -48,7 +48,7 @@ func TestABatchSaysSinceWhenItsKeysHaveRested(t *testing.T) {
 		}{{wire.OldAge / 2, []string{"a", "missing"}, false}, {wire.OldAge + 10*time.Millisecond, []string{"a", "missing"}, true},
 			{2 * wire.OldAge, []string{"a", "large"}, false}} {
 			time.Sleep(time.Until(written.Add(tt.after)))
-			if _, since := co.ReadBatch(t.Context(), tt.keys, true); since.IsZero() == tt.isOld || tt.isOld && !since.After(written) {
+			if _, since := co.ReadBatch(t.Context(), tt.keys, true); since.IsZero() == tt.isOld || (tt.isOld && !since.After(written)) {
 				t.Errorf("%v after a write at %v, %q have rested since %v", tt.after, written, tt.keys, since)
 			}
 		}

@@ -68,7 +68,7 @@ func (r *feedRead) planComparison() *comparison {
 	asked, witness := map[string]bool{}, map[string]bool{}
 	for i, identity := range c.identities {
 		// A node that is known to be down is left out, because waiting for it would leave no time to compare again.
-		if n := c.nodes[i]; n.Addr == "" || !n.Passing || r.opt.From != nil && !r.opt.From(n.ID) {
+		if n := c.nodes[i]; n.Addr == "" || !n.Passing || (r.opt.From != nil && !r.opt.From(n.ID)) {
 			continue
 		}
 		asked[identity] = true

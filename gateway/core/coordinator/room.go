@@ -95,7 +95,7 @@ func addsValue(held record.Record, next *record.Record) bool {
 	}
 	size := len(next.Value)
 	shrinks := size < len(held.Value) && size <= maxShrunkValue
-	return !held.Exists() || size > 0 && !shrinks && !bytes.Equal(next.Value, held.Value)
+	return !held.Exists() || (size > 0 && !shrinks && !bytes.Equal(next.Value, held.Value))
 }
 
 // lacksDiskSpace reports whether full disks leave too few replicas for a write, as far as is known.
@@ -107,7 +107,7 @@ func (o *register) lacksDiskSpace() bool {
 	for _, r := range o.replicas {
 		if o.c.fullDisks.has(r.ID) {
 			full++
-		} else if r.Passing || r.Addr != "" && !o.c.peers.Silent(r.ID) {
+		} else if r.Passing || (r.Addr != "" && !o.c.peers.Silent(r.ID)) {
 			others++
 		}
 	}
@@ -173,8 +173,8 @@ const maxReplacedWhenFull = 512 << 10
 // mayLackRoom reports whether the transaction should read its keys first, because of the disks of m's replicas. For a
 // large transaction, one full disk is reason enough: the slowest replica's answers go unheard, and it may be full too.
 func (r *transactionRun) mayLackRoom(m *member) bool {
-	return m.lacksDiskSpace() || len(r.members) > firstFetchKeys &&
-		slices.ContainsFunc(m.replicas, func(replica placement.Replica) bool { return r.c.fullDisks.has(replica.ID) })
+	return m.lacksDiskSpace() || (len(r.members) > firstFetchKeys &&
+		slices.ContainsFunc(m.replicas, func(replica placement.Replica) bool { return r.c.fullDisks.has(replica.ID) }))
 }
 
 // checkRoomForOldValues returns ErrTooLarge if the old values that the transaction has read so far are too much for the

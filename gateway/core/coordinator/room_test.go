@@ -151,7 +151,7 @@ func TestHalfDoneWritesEndNoReads(t *testing.T) {
 		unrepaired := 0
 		for i := range keys {
 			rec, err := co.Get(ctx, fmt.Sprint(i), coordinator.ReadOptions{})
-			if err != nil || acked[i] && !rec.Exists() {
+			if err != nil || (acked[i] && !rec.Exists()) {
 				t.Errorf("Get of a key whose write was acknowledged: %v; it exists: %v, %v", acked[i], rec.Exists(), err)
 			}
 			if !rec.Exists() {

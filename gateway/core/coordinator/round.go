@@ -291,7 +291,7 @@ func (r *round) handleReply(reply *wire.Reply) result {
 		r.diskFullReplies++
 	default:
 		backlog := errors.Is(reply.Err, wire.ErrBacklog)
-		o.timedOut = o.timedOut || backlog && !time.Now().Before(o.deadline)
+		o.timedOut = o.timedOut || (backlog && !time.Now().Before(o.deadline))
 		if backlog && errors.Is(reply.Err, wire.ErrNotSent) && o.isAlive(reply.Node, o.replicas) {
 			o.overloaded = true // the queue to the node is full, and retries would keep it full
 		} else {
@@ -362,7 +362,7 @@ func (r *round) hedge() {
 // are overloaded, or full disks have refused a value. Tombstones and prepares are retried on full disks, because
 // compaction makes room for them.
 func (r *round) endWithoutQuorum() result {
-	if r.o.overloaded || r.diskFullReplies > len(r.o.replicas)-r.o.quorumSize && r.req.Record.Exists() {
+	if r.o.overloaded || (r.diskFullReplies > len(r.o.replicas)-r.o.quorumSize && r.req.Record.Exists()) {
 		return gaveUp
 	}
 	return r.backOffForRetry()

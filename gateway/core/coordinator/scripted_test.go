@@ -152,7 +152,7 @@ func TestWhatBecomesOfARejectedWrite(t *testing.T) {
 					coordinator.Options{Replicas: len(ids), WriteQuorum: row.writeQuorum,
 						Timeout: 500 * time.Millisecond})
 				_, err := co.Put(t.Context(), valued("k", "v"))
-				if row.want == nil && err != nil || row.want != nil && err == nil {
+				if (row.want == nil && err != nil) || (row.want != nil && err == nil) {
 					t.Errorf("Put = %v, want %v", err, row.want)
 				} else if row.want != nil {
 					wantError(t, err, row.want, row.none)
@@ -160,8 +160,8 @@ func TestWhatBecomesOfARejectedWrite(t *testing.T) {
 				if len(s.sent) != row.attempts {
 					t.Errorf("it was sent under %d versions, want %d", len(s.sent), row.attempts)
 				}
-				if again := row.attempts > 1; s.last.AskedFirst != again || again &&
-					(!s.last.Record.Version.After(newer) || s.last.Base.Compare(newer) < 0) {
+				if again := row.attempts > 1; s.last.AskedFirst != again || (again &&
+					(!s.last.Record.Version.After(newer) || s.last.Base.Compare(newer) < 0)) {
 					t.Errorf("the last attempt, at %v and queried: %v, follows %v",
 						s.last.Record.Version, s.last.AskedFirst, s.last.Base)
 				}

@@ -59,7 +59,7 @@ func (o *call) backOffInStall() bool {
 // are stalled. If the operation acquires a lock, the queue may have any length: once one ballot finds the lock held,
 // all waiting acquisitions reuse that result, so the queue drains quickly.
 func (p *proposal) extraLatchWait(queued int) time.Duration {
-	if p.patient && (queued < shortLatchQueue || p.intent != nil && p.intent.Locking || p.c.stalled()) {
+	if p.patient && (queued < shortLatchQueue || (p.intent != nil && p.intent.Locking) || p.c.stalled()) {
 		return max(StallTimeout(p.ctx)-p.c.timing.latchWait, 0)
 	}
 	return 0

@@ -31,7 +31,7 @@ type streak struct {
 
 // streak returns the key's bucket, and its streak if that goes on. Both are nil if all nodes are next door.
 func (p *proposal) streak() (*atomic.Pointer[streak], *streak) {
-	if !p.distances.Differ() && p.distances.Farthest() < farTrip || p.locks() {
+	if (!p.distances.Differ() && p.distances.Farthest() < farTrip) || p.locks() {
 		return nil, nil
 	}
 	bucket := &p.c.streaks[uint8(xxhash.Sum64String(p.key))]

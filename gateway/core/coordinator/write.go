@@ -237,7 +237,7 @@ func (a *attempt) send() result {
 	}
 	res := a.collectReplies(r)
 	a.copyInDoubt = a.copyInDoubt || r.pending > 0
-	o.maybeStored = o.maybeStored || !a.rewriteOnly && !a.noEffect()
+	o.maybeStored = o.maybeStored || (!a.rewriteOnly && !a.noEffect())
 	r.end()
 	return res
 }

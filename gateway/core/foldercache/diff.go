@@ -95,7 +95,7 @@ func compare(old, s *Snapshot) (edits []edit) {
 			return edits
 		case before == after:
 			p, q = position{chunk: p.chunk + 1}, position{chunk: q.chunk + 1}
-		case !after.Exists() || before.Exists() && before.Name() < after.Name():
+		case !after.Exists() || (before.Exists() && before.Name() < after.Name()):
 			edits, p = append(edits, edit{p, absent}), old.behind(p)
 		case !before.Exists() || before.Name() != after.Name():
 			edits, q = append(edits, edit{absent, q}), s.behind(q)

@@ -162,7 +162,7 @@ func read(t *testing.T, store *fake, f *Folder) *Snapshot {
 	for _, c := range s.Chunks {
 		text = append(text, c.Encoded...)
 	}
-	if s.Summary != want || !s.Oversized && string(text) != string(wantText) {
+	if s.Summary != want || (!s.Oversized && string(text) != string(wantText)) {
 		t.Fatalf("the snapshot is %+v in %d bytes, want %+v in %d", s.Summary, len(text), want,
 			len(wantText))
 	}
@@ -243,7 +243,7 @@ func TestClientsShareReadsAndErrors(t *testing.T) {
 			now := f.Now()
 			for range 500 {
 				clients.Go(func() {
-					if s, err := f.Read(t.Context(), now); err != broken || err == nil && s.Keys != 1 {
+					if s, err := f.Read(t.Context(), now); err != broken || (err == nil && s.Keys != 1) {
 						t.Errorf("Read = %+v, %v, want the key, or %v", s, err, broken)
 					}
 				})

@@ -54,7 +54,7 @@ func TestTheListOfABusyFolderAsksForAHold(t *testing.T) {
 			}
 			store.during(coordinator.FollowOptions{})
 			s, err := f.Read(t.Context(), f.Now())
-			if s.Release(); obeys && err != nil || !obeys && !errors.Is(err, limits.ErrOverloaded) {
+			if s.Release(); (obeys && err != nil) || (!obeys && !errors.Is(err, limits.ErrOverloaded)) {
 				t.Errorf("with nodes that hold writes (%v), the list ends with %v", obeys, err)
 			}
 		})

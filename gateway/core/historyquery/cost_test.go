@@ -96,7 +96,7 @@ func (tr trouble) query(t *testing.T, size int) func() (looks int) {
 		r := newRound(view, q, "", view.Nodes())
 		r.Replicas = func(slot int) []string { looks++; return view.ReplicaSet(slot).Nodes }
 		p, err := n.queryQuorum(t.Context(), r)
-		if _, tooOld := errors.AsType[*asof.TooOld](err); tooOld != tr.tooOld || !tooOld && len(p.lines) != changedKeys {
+		if _, tooOld := errors.AsType[*asof.TooOld](err); tooOld != tr.tooOld || (!tooOld && len(p.lines) != changedKeys) {
 			t.Errorf("%d lines and the error %v", len(p.lines), err)
 		}
 		return looks

@@ -400,7 +400,7 @@ func (r *round) refusedQuorum() (ids []string) {
 	u.Answers = maps.Clone(u.Answers)
 	for _, m := range r.nodes {
 		identity := placement.Identity(m.ID, m.Disk)
-		if overloaded, replied := r.overloaded[identity]; overloaded || !replied && !r.down {
+		if overloaded, replied := r.overloaded[identity]; overloaded || (!replied && !r.down) {
 			u.Answers[identity], ids = &asof.Answer{Same: true}, append(ids, m.ID)
 		}
 	}

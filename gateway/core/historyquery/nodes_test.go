@@ -155,7 +155,7 @@ func TestNodes(t *testing.T) {
 					}}
 				then := record.At(at(100))
 				got := tell(n.Changes(t.Context(), asof.Query{Key: "x", From: then, To: then}))
-				if !strings.Contains(got, row.want) || row.want == "x" && got != "x" {
+				if !strings.Contains(got, row.want) || (row.want == "x" && got != "x") {
 					t.Errorf("Changes: %s, want %s", got, row.want)
 				}
 				// The node that hangs may be asked first, and the others a moment later.
@@ -324,7 +324,7 @@ func TestTheStartOfALogBesideASilentNode(t *testing.T) {
 					since = whole
 				}
 				got, want := tell(n.Changes(t.Context(), q)), fmt.Sprint("known since ", since+5)
-				if took := time.Since(began); got != want || !row.waits && took > 0 {
+				if took := time.Since(began); got != want || (!row.waits && took > 0) {
 					t.Errorf("%s: %s after %v, want %s", name, got, took, want)
 				}
 			})

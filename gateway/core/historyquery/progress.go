@@ -75,7 +75,7 @@ func (p *progress) mayYetCover() bool {
 	}
 	mayCover := func(slot int) bool {
 		from, best, _ := p.KnownOf(slot)
-		return !from.After(p.Query.From) || moving[slot] && !best.After(p.Query.From)
+		return !from.After(p.Query.From) || (moving[slot] && !best.After(p.Query.From))
 	}
 	if p.Query.Key != "" {
 		return mayCover(hashring.SlotOf(p.Query.Key))
@@ -125,7 +125,7 @@ func (d *damagedKeys) drop(a *asof.Answer) {
 	isAffected := func(key string) bool {
 		_, found := slices.BinarySearchFunc(a.Lines, key,
 			func(l asof.Line, key string) int { return strings.Compare(l.Key, key) })
-		return found || a.Next != nil && a.Next.Key <= key
+		return found || (a.Next != nil && a.Next.Key <= key)
 	}
 	*d = slices.DeleteFunc(*d, isAffected)
 }

@@ -147,7 +147,7 @@ func (w *world) ask(ctx context.Context) (outcome, wrong string) {
 // and all up to To.
 func (w *world) answered(q asof.Query) (all []asof.Line) {
 	for _, key := range keys {
-		if q.Key != "" && q.Key != key || !strings.HasPrefix(key, q.Prefix) {
+		if (q.Key != "" && q.Key != key) || !strings.HasPrefix(key, q.Prefix) {
 			continue
 		}
 		var base asof.Line

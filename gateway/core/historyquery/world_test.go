@@ -251,7 +251,7 @@ func (w *world) again(key string) {
 		r.least = ballot
 	}
 	for _, o := range w.writes[key] { // its writer hears of that
-		o.answered = o.answered || answered && o.Version == l.Origin
+		o.answered = o.answered || (answered && o.Version == l.Origin)
 	}
 }
 
@@ -392,10 +392,10 @@ func (n *node) answer(ctx context.Context, q asof.Query) (*asof.Answer, error) {
 		} else if record.At(r.since.Add(asof.Skew)).After(q.From) {
 			a.Late[slot] = r.since
 		}
-		if r != nil && (key == q.Key || q.Key == "" && strings.HasPrefix(key, q.Prefix)) {
+		if r != nil && (key == q.Key || (q.Key == "" && strings.HasPrefix(key, q.Prefix))) {
 			lines := r.lines(q)
 			if q.Filter != asof.Changed || n.old ||
-				len(lines) > 0 && lines[len(lines)-1].Version.After(q.From) {
+				(len(lines) > 0 && lines[len(lines)-1].Version.After(q.From)) {
 				a.Lines = append(a.Lines, lines...)
 			}
 		}

@@ -153,8 +153,8 @@ func (f *following) read(ctx context.Context, s seen, keys []string) error {
 // the key may have come and gone.
 func (f *following) note(s seen, key string, rec record.Record) error {
 	old, now := s[key], listmerge.EntryOf(key, &rec)
-	if s[key] = now; now.Version != old.Version || now.Deleted() && now.Stored != old.Stored {
-		f.changed, f.several = key, f.several || f.changed != "" && f.changed != key
+	if s[key] = now; now.Version != old.Version || (now.Deleted() && now.Stored != old.Stored) {
+		f.changed, f.several = key, f.several || (f.changed != "" && f.changed != key)
 	}
 	return f.hold(key, rec)
 }

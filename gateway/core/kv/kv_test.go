@@ -144,7 +144,7 @@ func TestASnapshotIsOfOneMoment(t *testing.T) {
 			set := kv.ReadSet{Keys: []string{"a"}, Trees: []kv.Tree{{Prefix: "b/", Values: true}}}
 			held, err := kv.Snapshot(t.Context(), s, set, consistent, mem)
 			a, b := string(held["a"].Value), string(held["b/x"].Value)
-			if !errors.Is(err, want) || err == nil && (a != "3" || b != "3") {
+			if !errors.Is(err, want) || (err == nil && (a != "3" || b != "3")) {
 				t.Errorf("beside %d writes: %q and %q, %v, want %v", writes, a, b, err, want)
 			}
 			if mem.Held() == 0 || mem.Held() > 1000 {

@@ -95,7 +95,7 @@ func Snapshot(ctx context.Context, r Reader, set ReadSet, opt coordinator.ReadOp
 		if err := now.read(ctx, set, opt); err != nil || set.Reads() == 1 {
 			return true, err
 		}
-		if passes == 1 && (len(set.Keys) == 0 && p.IsOld() || now.isUnchanged(ctx, set, opt)) {
+		if passes == 1 && ((len(set.Keys) == 0 && p.IsOld()) || now.isUnchanged(ctx, set, opt)) {
 			return true, nil
 		}
 		versions = now.versions()

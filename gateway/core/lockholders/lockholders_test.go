@@ -233,7 +233,7 @@ func TestOnlyAReleaseGoesOnWithoutConsul(t *testing.T) {
 				return nil
 			})
 			onlyReleases := len(keys) == 1
-			if isWritten != onlyReleases || (err == nil) != onlyReleases || onlyReleases && time.Since(began) > releaseTimeout {
+			if isWritten != onlyReleases || (err == nil) != onlyReleases || (onlyReleases && time.Since(began) > releaseTimeout) {
 				f.t.Errorf("a write of %q that releases k ends with %v after %v of fake time", keys, err, time.Since(began))
 			}
 		}

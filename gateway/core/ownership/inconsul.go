@@ -126,7 +126,7 @@ func (n MoverNote) precedesRelease(folder string, present Entry) bool {
 	case n.ID == present.Release:
 		return !n.Copied
 	}
-	return n.Folders == nil || noted.In == Unknown && noted.Turn <= present.Turn
+	return n.Folders == nil || (noted.In == Unknown && noted.Turn <= present.Turn)
 }
 
 // MarkUnknown makes each released folder Unknown if note shows that Consul was restored to a snapshot from before the

@@ -23,7 +23,7 @@ func (v *View) IsStray(rec record.Record, marks Marks) bool {
 	entry := v.EntryOf(rec.Key)
 	sinceSwitch := entry.Turn == 0 || rec.Known().Moment().After(entry.Since)
 	list := marks.of(entry)
-	if sinceSwitch && rec.Known().IsCopy() || list.has(rec.Known()) {
+	if (sinceSwitch && rec.Known().IsCopy()) || list.has(rec.Known()) {
 		return false
 	}
 	for pin, turn := range v.Table.FormerPins {
@@ -38,13 +38,13 @@ func (v *View) IsStray(rec record.Record, marks Marks) bool {
 // mover of a release ended before it had deleted or marked the old copies.
 func (v *View) MayBeStray(rec record.Record, marks Marks) bool {
 	entry := v.EntryOf(rec.Key)
-	return v.IsStray(rec, marks) || entry.Release != "" && !entry.isKnownCopy(rec) && !marks.of(entry).has(rec.Known())
+	return v.IsStray(rec, marks) || (entry.Release != "" && !entry.isKnownCopy(rec) && !marks.of(entry).has(rec.Known()))
 }
 
 // isKnownCopy reports whether rec counts as an old copy: either its version identifies a mover as its writer, or it is
 // a lock that was held during the release, and that ringkv has rewritten since because its session ended.
 func (e Entry) isKnownCopy(rec record.Record) bool {
-	return rec.Known().IsCopy() || rec.Lock != nil && rec.Holder() == "" && e.Locks.has(FilterInRingkv(rec))
+	return rec.Known().IsCopy() || (rec.Lock != nil && rec.Holder() == "" && e.Locks.has(FilterInRingkv(rec)))
 }
 
 // IsLostWrite reports whether a client has written p directly in Consul after ringkv adopted its folder.

@@ -52,8 +52,8 @@ func FuzzDecodeTable(f *testing.F) {
 		}
 		view := NewView(decoded, Flags{FromConsul: Folders{""}})
 		in, at := view.StoreOf(key), view.Locate(Prefix(key))
-		if in == Unknown && !at.Lost || in == Consul && (!at.InConsul || Reserved.Contain(key)) ||
-			in == Ringkv && !at.InRingkv {
+		if (in == Unknown && !at.Lost) || (in == Consul && (!at.InConsul || Reserved.Contain(key))) ||
+			(in == Ringkv && !at.InRingkv) {
 			t.Fatalf("with %q, the key %q is in %q, and its prefix at %+v", value, key, in, at)
 		}
 		if rec.Value, err = json.Marshal(decoded); err != nil { // it fails for some time zones

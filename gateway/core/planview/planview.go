@@ -119,7 +119,7 @@ func (s Store) List(ctx context.Context, prefix, after string, limit int, opt co
 			listed.Record = &planned
 		}
 		switch {
-		case planned.Key <= after || page.Next != "" && planned.Key > page.Next: // the key is on another page
+		case planned.Key <= after || (page.Next != "" && planned.Key > page.Next): // the key is on another page
 		case found && page.Keys[i].Version != replaces, !found && !replaces.IsZero(): // it was written since the plan
 		case found && planned.Deleted:
 			page.Keys = slices.Delete(page.Keys, i, i+1)

@@ -93,7 +93,7 @@ func (c *Cache) Get(key string) *record.Record {
 
 // Note takes in the whole record that a quorum has just returned for key. cached is what Get has returned before that read.
 func (c *Cache) Note(key string, cached, current *record.Record) {
-	if c == nil || cached == nil && len(current.Value) < c.minValue {
+	if c == nil || (cached == nil && len(current.Value) < c.minValue) {
 		return
 	}
 	c.mu.Lock()

@@ -44,7 +44,7 @@ func (w *Watcher) awaitFolder(ctx context.Context, spec foldercache.Spec, done f
 		if known && done(Summary(last)) { // the client may know something newer than last
 			s, err := f.Read(ctx, called)
 			fails := err != nil && ctx.Err() == nil
-			if fails || err == nil && done(Summary(s.Summary)) {
+			if fails || (err == nil && done(Summary(s.Summary))) {
 				return s, err
 			}
 			s.Release()

@@ -188,7 +188,7 @@ func (w *Watcher) awaitKey(ctx context.Context, key string, done func(record.Rec
 			}
 			// That was read before the call, and the client may know something newer.
 			fresh, err := w.readKey(hiddenDeadline{ctx}, key, nil)
-			if err != nil && ctx.Err() == nil || err == nil && done(fresh.rec) {
+			if (err != nil && ctx.Err() == nil) || (err == nil && done(fresh.rec)) {
 				return fresh, err
 			}
 		}

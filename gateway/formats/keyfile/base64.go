@@ -128,4 +128,4 @@ func (s *suspicion) add(rec record.Record) {
 // likely is false if all values decode to binary data, since that is how keys and other secrets are written.
 func (s suspicion) likely() bool { return !s.refuted && s.padded && s.text }
 
-func (s suspicion) possible() bool { return !s.refuted && (s.padded || s.seen && !s.binary) }
+func (s suspicion) possible() bool { return !s.refuted && (s.padded || (s.seen && !s.binary)) }

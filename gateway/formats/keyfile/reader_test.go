@@ -114,7 +114,7 @@ func TestReader(t *testing.T) {
 		for how, in := range map[string]io.Reader{"at once": strings.NewReader(tt.file),
 			"byte by byte": iotest.OneByteReader(strings.NewReader(tt.file))} {
 			got := readAll(in)
-			if !strings.HasPrefix(got, tt.want) || !strings.Contains(tt.want, ": ") && got != tt.want {
+			if !strings.HasPrefix(got, tt.want) || (!strings.Contains(tt.want, ": ") && got != tt.want) {
 				t.Errorf("%s, %s: read %q, want %q", tt.name, how, got, tt.want)
 			}
 		}
@@ -163,8 +163,8 @@ func TestTextOrBase64(t *testing.T) {
 	} {
 		open := func() *Reader { return NewTextReader([]byte(file)) }
 		s := NewSurvey(open, func(*record.Record) error { return nil })
-		if s.Err == nil && drain(open()) != want ||
-			s.Err != nil && (s.Keys > 0 || !strings.Contains(s.Err.Error(), want)) {
+		if (s.Err == nil && drain(open()) != want) ||
+			(s.Err != nil && (s.Keys > 0 || !strings.Contains(s.Err.Error(), want))) {
 			t.Errorf("%s reads as %q, with %d keys to store, want %q", file, drain(open()), s.Keys, want)
 		}
 	}

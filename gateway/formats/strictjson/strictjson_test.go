@@ -12,7 +12,7 @@ func TestOnlyNamesCanBeTooLong(t *testing.T) {
 		`{X:1}`: true, `{"a":[1],X:1}`: true, `[[{"a":{},X:1}]]`: true,
 	} {
 		_, _, err := First([]byte(strings.ReplaceAll(pattern, "X", long)))
-		if (err != nil) != isName || isName && !strings.Contains(err.Error(), "the name of a member") {
+		if (err != nil) != isName || (isName && !strings.Contains(err.Error(), "the name of a member")) {
 			t.Errorf("%s with long strings for X: %v", pattern, err)
 		}
 	}

@@ -73,7 +73,7 @@ func findFileName(key string, was, is *content) *Error {
 	}
 	hadLines := bytes.Contains(old, []byte("\n")) && moreThanNames.Match(old)
 	isOwnName := path.Base(name) == path.Base(key) && slices.Contains(settingsExtensions, extension)
-	if hadLines || oneSetting.Match(old) || isOwnName && len(old) == 0 {
+	if hadLines || oneSetting.Match(old) || (isOwnName && len(old) == 0) {
 		return &Error{Line: 1, Reason: "this is only a file's name (store the file's content)"}
 	}
 	return nil

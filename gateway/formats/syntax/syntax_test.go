@@ -369,7 +369,7 @@ func TestAReencodedOrEmptiedValue(t *testing.T) {
 		{"protobuf", "\x08\x01", "\x08\x96\x01", ""},
 	} {
 		err := Check(tt.key, []byte(tt.old), []byte(tt.value))
-		if (err == nil) != (tt.want == "") || err != nil && !strings.Contains(err.Error(), tt.want) {
+		if (err == nil) != (tt.want == "") || (err != nil && !strings.Contains(err.Error(), tt.want)) {
 			t.Errorf("Check(%q, %q, %q) = %v, want %q", tt.key, tt.old, tt.value, err, tt.want)
 		}
 	}

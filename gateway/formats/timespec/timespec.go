@@ -76,7 +76,7 @@ func Parse(text string, now time.Time, local *time.Location) (time.Time, error) 
 	ofDay, isClock := parseFirst(clockLayouts, clock)
 	today := m != nil && date == ""
 	switch {
-	case !isClock || !isDate && !today:
+	case !isClock || (!isDate && !today):
 		return time.Time{}, ErrSyntax
 	case today && local == nil:
 		return time.Time{}, ErrNoZone

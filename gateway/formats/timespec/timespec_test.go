@@ -24,8 +24,8 @@ func zoneOf(t testing.TB, tz string) *time.Location {
 func check(t *testing.T, text string, local *time.Location, want string) {
 	t.Helper()
 	at, err := Parse(text, now, local)
-	if got := at.UTC().Format(time.RFC3339Nano); err == nil && got != want ||
-		err != nil && !strings.Contains(err.Error(), want) {
+	if got := at.UTC().Format(time.RFC3339Nano); (err == nil && got != want) ||
+		(err != nil && !strings.Contains(err.Error(), want)) {
 		t.Errorf("%q in %v means %s (%v), want %s", text, local, got, err, want)
 	}
 }

@@ -89,7 +89,7 @@ func Encode(text []byte, e Encoding) []byte {
 func Reencoded(old, value []byte) (from, to Encoding, changed bool) {
 	oldText, from := Decode(old)
 	text, to := Decode(value)
-	if from == to || len(old) == 0 || len(value) == 0 || hasControls(oldText) || to != Binary && hasControls(text) {
+	if from == to || len(old) == 0 || len(value) == 0 || hasControls(oldText) || (to != Binary && hasControls(text)) {
 		return from, to, false
 	}
 	isASCII := to == UTF8 && utf8.RuneCount(text) == len(text)

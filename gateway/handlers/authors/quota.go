@@ -21,7 +21,7 @@ func newQuota(size int, limit *limits.Limit) *quota {
 // admits reports whether an address may have another note. It counts a rejection in the limit's metric.
 func (q *quota) admits(address string) bool {
 	free := q.size - q.used
-	if free <= 0 || free <= q.size/4 && q.byAddress[address] >= fewNotes {
+	if free <= 0 || (free <= q.size/4 && q.byAddress[address] >= fewNotes) {
 		q.limit.Reached()
 		return false
 	}

@@ -65,7 +65,7 @@ func (s Sweeper) Run(ctx context.Context) error {
 // claim reports whether this gateway is to sweep now. After an error, the next check tries again.
 func (s Sweeper) claim(ctx context.Context) bool {
 	last, err := s.Store.Get(ctx, sweepKey, coordinator.ReadOptions{})
-	if err != nil || last.Exists() && s.Now().Sub(last.Known().Time()).Abs() < sweepEvery {
+	if err != nil || (last.Exists() && s.Now().Sub(last.Known().Time()).Abs() < sweepEvery) {
 		return false
 	}
 	// The notes are in random order, so the first ones show whether the cluster is old enough to need a sweep.

@@ -28,7 +28,7 @@ var errOldCopy = httpapi.NotSupported.WithDetail("this value is from a time when
 // refuseOldCopy returns errOldCopy, unless the key would be left alone in any case.
 func (b *batch) refuseOldCopy(ctx context.Context, key authz.Key, rec record.Record) (lineResult, error) {
 	held, err := b.keys.Get(ctx, key, authz.ReadOptions{})
-	if err != nil || held.Exists() && !b.overwrite {
+	if err != nil || (held.Exists() && !b.overwrite) {
 		return keptOrDiffers(held, rec), err
 	}
 	return notDone, errOldCopy

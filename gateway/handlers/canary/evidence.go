@@ -51,15 +51,15 @@ func (e *evidence) lacks(p phase, deleted rollout.KeySet) (key int, lacks bool) 
 		before = before.union(earlier)
 	}
 	// A client that watches also reads at its start, or after a change. Only one that polls has to do so again.
-	mayPoll := !before.Watches || p == held && before.watched() == 0
+	mayPoll := !before.Watches || (p == held && before.watched() == 0)
 	for i := range 8 * len(before.Keys) {
 		polled := mayPoll && e[listed].Keys.Has(i) && (!before.Watches || e[reached].Keys.Has(i))
-		if before.WatchedInList.Has(i) && !now.WatchedInList.Has(i) ||
-			!deleted.Has(i) && (before.WatchedAlone.Has(i) && !now.WatchedAlone.Has(i) || polled && !now.Keys.Has(i)) {
+		if (before.WatchedInList.Has(i) && !now.WatchedInList.Has(i)) ||
+			(!deleted.Has(i) && ((before.WatchedAlone.Has(i) && !now.WatchedAlone.Has(i)) || (polled && !now.Keys.Has(i)))) {
 			return i, true
 		}
 	}
-	return noKey, !now.Any || before.Watches && !now.Watches
+	return noKey, !now.Any || (before.Watches && !now.Watches)
 }
 
 // keys returns the planned keys that the machine reads: with the change, unless it has yet to be reached.

@@ -236,7 +236,7 @@ func (h handlers) renew(w http.ResponseWriter, r *http.Request) error {
 	} else if h.now().Sub(e.Began) > maxAge {
 		return httpapi.Conflict.WithDetail("a rollout may take a day at most: use fewer waves, or a shorter hold")
 	}
-	if to.Reached > e.Reached || to.Passed && !e.Passed {
+	if to.Reached > e.Reached || (to.Passed && !e.Passed) {
 		if err := h.noteAttempt(r.Context(), e.plan, to); err != nil {
 			return err
 		}

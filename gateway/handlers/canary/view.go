@@ -51,7 +51,7 @@ func (s *Server) Wrap(next http.Handler) http.Handler {
 func (s *Server) stripMachine(r *http.Request) *http.Request {
 	name, rest, _ := strings.Cut(strings.TrimPrefix(r.URL.EscapedPath(), asPath), "/")
 	rest, isCheck := strings.CutPrefix(rest, "check/")
-	lacksName := name == "" || name == "v1" && !strings.HasPrefix(rest, "v1/")
+	lacksName := name == "" || (name == "v1" && !strings.HasPrefix(rest, "v1/"))
 	if lacksName || rest == "" || rest[0] == '/' {
 		return r
 	}
@@ -175,7 +175,7 @@ func (v *View) Close() {
 // stagesIn returns the machine's stage in each rollout whose folder overlaps what is read.
 func (v *View) stagesIn(table []running) (stages []stage) {
 	for _, r := range table {
-		overlaps := strings.HasPrefix(v.name, r.Folder) || v.isPrefix && strings.HasPrefix(r.Folder, v.name)
+		overlaps := strings.HasPrefix(v.name, r.Folder) || (v.isPrefix && strings.HasPrefix(r.Folder, v.name))
 		if position, isListed := r.position[v.machine.name]; isListed && overlaps {
 			stages = append(stages, r.stageAt(position))
 		}
@@ -225,7 +225,7 @@ func (v *View) plannedKeys(p *plan, q Query) (keys rollout.KeySet) {
 	i, _ := slices.BinarySearch(p.keys, v.name)
 	for ; !q.NamesOnly && i < len(p.keys); i++ {
 		rest, isBelow := strings.CutPrefix(p.keys[i], v.name)
-		if !isBelow || rest != "" && !v.isPrefix {
+		if !isBelow || (rest != "" && !v.isPrefix) {
 			break
 		}
 		if !q.OneLevel || !strings.Contains(rest, "/") {

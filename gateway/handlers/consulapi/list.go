@@ -30,7 +30,7 @@ var buffers = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, 64<<10
 
 // NewList begins the response to a list of prefix.
 func NewList(w http.ResponseWriter, prefix string, q url.Values) *List {
-	l := &List{w: w, pretty: q.Has("pretty"), mayBeEmpty: q.Has("next_token") || q.Has("keys") && prefix == ""}
+	l := &List{w: w, pretty: q.Has("pretty"), mayBeEmpty: q.Has("next_token") || (q.Has("keys") && prefix == "")}
 	l.out = buffers.Get().(*bufio.Writer)
 	l.out.Reset(l)
 	l.write("[")

@@ -133,7 +133,7 @@ func (a Agent) listByTxn(ctx context.Context, p piece, kind string) (*Listing, e
 		}
 	}
 	// Consul doesn't tell every token that it has filtered a response, but the get of an absent key would have failed.
-	isFiltered := result.ResultsFilteredByACLs || p.isKey && len(pairs) == 0
+	isFiltered := result.ResultsFilteredByACLs || (p.isKey && len(pairs) == 0)
 	header := http.Header{IndexHeader: {strconv.FormatUint(index, 10)}, FilteredHeader: {strconv.FormatBool(isFiltered)}}
 	var body []byte
 	if kind == "keys" {

@@ -69,7 +69,7 @@ func (p *Pacer) intervalLocked() time.Duration {
 // rateLocked returns 0 at full speed.
 func (p *Pacer) rateLocked() float64 {
 	share := p.limit.PerSecond / 2
-	if share == 0 || p.learned > 0 && p.learned < share {
+	if share == 0 || (p.learned > 0 && p.learned < share) {
 		return p.learned
 	}
 	return share

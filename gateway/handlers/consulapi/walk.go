@@ -38,7 +38,7 @@ var nameSeed = maphash.MakeSeed()
 func hashName(key string) nameHash { return nameHash(maphash.String(nameSeed, key)) }
 
 func (p piece) has(key string) bool {
-	return key == p.name || !p.isKey && strings.HasPrefix(key, p.name)
+	return key == p.name || (!p.isKey && strings.HasPrefix(key, p.name))
 }
 
 // A Walk reads keys with their values, in order. It returns every wanted key that has existed since the walk began, or
@@ -136,7 +136,7 @@ func (w *Walk) Next(ctx context.Context) (*consul.KVPair, error) {
 			return nil, err
 		}
 		if !more {
-			w.SawLaterWrite = w.SawLaterWrite || !w.isWhole() && len(w.missing) > 0
+			w.SawLaterWrite = w.SawLaterWrite || (!w.isWhole() && len(w.missing) > 0)
 			w.Close()
 			continue
 		}
@@ -145,7 +145,7 @@ func (w *Walk) Next(ctx context.Context) (*consul.KVPair, error) {
 		}
 		delete(w.missing, hashName(pair.Key))
 		if w.wanted(pair.Key) {
-			w.SawLaterWrite = w.SawLaterWrite || !w.isWhole() && pair.ModifyIndex > w.Index
+			w.SawLaterWrite = w.SawLaterWrite || (!w.isWhole() && pair.ModifyIndex > w.Index)
 			return pair, nil
 		}
 	}

@@ -114,7 +114,7 @@ func (f *folder) Send(r *http.Request) (*http.Response, error) {
 		if key == f.leftOut && query.Has("recurse") {
 			continue
 		}
-		if key == name || (query.Has("keys") || query.Has("recurse")) && strings.HasPrefix(key, name) {
+		if key == name || ((query.Has("keys") || query.Has("recurse")) && strings.HasPrefix(key, name)) {
 			names, pairs = append(names, key), append(pairs, consul.KVPair{Key: key, CreateIndex: f.keys[key], ModifyIndex: f.keys[key]})
 		}
 	}
@@ -365,7 +365,7 @@ func TestAWalkAccountsForEveryName(t *testing.T) {
 			for p := new(consul.KVPair); p != nil; {
 				p, err = walk.Next(t.Context())
 			}
-			if isLost := c.leftOut != ""; (err != nil) != isLost || isLost && !strings.Contains(err.Error(), key) {
+			if isLost := c.leftOut != ""; (err != nil) != isLost || (isLost && !strings.Contains(err.Error(), key)) {
 				t.Errorf("%s: the walk over %d keys ends with %v", name, size, err)
 			}
 		}

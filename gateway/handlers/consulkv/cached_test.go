@@ -124,7 +124,7 @@ func TestWaitingWithASeparator(t *testing.T) {
 			c.do(tt.method, tt.key+"?token=all", "new")
 			got := <-woken
 			if woke := got.took < 2*time.Minute; got.took < time.Minute || woke != (tt.want != "") ||
-				woke && got.body != tt.want {
+				(woke && got.body != tt.want) {
 				t.Errorf("%+v: got %+v", tt, got)
 			}
 		})

@@ -44,7 +44,7 @@ func ParseDatacenters(entries []string) (Datacenters, error) {
 func isHTTP(u *url.URL) bool {
 	port, err := strconv.ParseUint(u.Port(), 10, 16)
 	return (u.Scheme == "http" || u.Scheme == "https") && u.Hostname() != "" &&
-		(u.Port() == "" || err == nil && port > 0)
+		(u.Port() == "" || (err == nil && port > 0))
 }
 
 // redirectToDatacenter answers a request for another of the Datacenters with 307, and then returns

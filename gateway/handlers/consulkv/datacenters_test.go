@@ -40,7 +40,7 @@ func TestRedirectsToDatacenters(t *testing.T) {
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, httptest.NewRequest(method, target, strings.NewReader(body)))
 		to := w.Header().Get("Location")
-		if w.Code != status || status == 307 && to != want || status != 307 && !strings.Contains(w.Body.String(), want) {
+		if w.Code != status || (status == 307 && to != want) || (status != 307 && !strings.Contains(w.Body.String(), want)) {
 			t.Errorf("%s %s = %d %s %s, want %d %s", method, target, w.Code, to, w.Body, status, want)
 		}
 	}

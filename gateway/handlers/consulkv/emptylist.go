@@ -69,7 +69,7 @@ func (s *server) planEmptyList(w http.ResponseWriter, r *http.Request, q *query)
 		q.emptyIndex = stillEmpty
 	}
 	host, _, _ := net.SplitHostPort(r.RemoteAddr)
-	if isOfAbsentKey || inFirstRange && q.index%2 == 1 && isLate(q.index, now) {
+	if isOfAbsentKey || (inFirstRange && q.index%2 == 1 && isLate(q.index, now)) {
 		q.wait = min(q.wait, s.pollers.nextWait(host))
 	}
 	return func() {

@@ -43,7 +43,7 @@ func ownIndex(client uint64) uint64 {
 // index of a list as its highest ModifyIndex, and some client libraries don't show the header.
 func (q *query) pauseForOtherKind(r *http.Request) {
 	ofKey, ofList := q.index >= endOfLists, FirstIndex < q.index && q.index < endOfLists && q.index%2 == 0
-	if r.Method == http.MethodGet && (q.prefix && ofKey || !q.prefix && ofList) {
+	if r.Method == http.MethodGet && ((q.prefix && ofKey) || (!q.prefix && ofList)) {
 		q.pause(r, consulapi.ForeignPause)
 	}
 }
@@ -73,7 +73,7 @@ func risingKeyIndex(client uint64, r record.Record) uint64 {
 func machineKeyIndex(client uint64, r record.Record, isPlanned bool) uint64 {
 	const span, end = 1 << 32, 1 << 53
 	index := risingKeyIndex(client, r)
-	if !r.Exists() || r.Lock != nil && r.Lock.Index > 0 || index == client || !isPlanned && client < endOfLists {
+	if !r.Exists() || (r.Lock != nil && r.Lock.Index > 0) || index == client || (!isPlanned && client < endOfLists) {
 		return index
 	}
 	hash := uint32(xxhash.Sum64(r.Value)^xxhash.Sum64String(fmt.Sprint(r.Flags, r.Key))) &^ 1

@@ -91,7 +91,7 @@ func TestAChangeOfMetadataIsAChange(t *testing.T) {
 			before := f.Held("a")
 			w := do(newRouter(t, f, Options{}), "PUT", tt.request, "1")
 			after := f.Held("a")
-			if w.Code != 200 || (after.Known() != before.Known()) != tt.changes || !tt.changes && after.Type != tt.kind {
+			if w.Code != 200 || (after.Known() != before.Known()) != tt.changes || (!tt.changes && after.Type != tt.kind) {
 				t.Errorf("%+v: %d, and %+v becomes %+v", tt, w.Code, before, after)
 			}
 		})
@@ -198,7 +198,7 @@ func TestTransactionsOnTheCatalogGoToConsul(t *testing.T) {
 			return w
 		}
 		want := "Consul " + tt.method + " " + path + " " + tt.body
-		if w := send(with); tt.to && w.Body.String() != want || !tt.to && w.Code != 501 {
+		if w := send(with); (tt.to && w.Body.String() != want) || (!tt.to && w.Code != 501) {
 			t.Errorf("%s %s %s = %d %s, want it in Consul: %v",
 				tt.method, path, tt.body, w.Code, w.Body, tt.to)
 		}

@@ -48,7 +48,7 @@ func TestATokenIsDeletedWhileItsClientWaits(t *testing.T) {
 				f.Fill("app/a")
 				got := <-woken
 				if got.took != time.Minute || (got.status == 200) == deleted ||
-					deleted && got.body != "ACL not found" {
+					(deleted && got.body != "ACL not found") {
 					t.Errorf("GET %s, token deleted: %v: %+v", path, deleted, got)
 				}
 			}

@@ -108,7 +108,7 @@ func TestAnEndedSessionAcquiresNothing(t *testing.T) {
 						}
 						takeOver := sync.OnceFunc(other.takeOver)
 						stalled.Before(func(op clustertest.Op, _ string) error {
-							if stall == "read" || stall == "prepare" && op != clustertest.Get {
+							if stall == "read" || (stall == "prepare" && op != clustertest.Get) {
 								takeOver()
 							}
 							return nil

@@ -80,7 +80,7 @@ func TestATreeTakesOnePassUnlessItChanges(t *testing.T) {
 			newRouter(t, f, Options{}).ServeHTTP(w, httptest.NewRequest("PUT", "/v1/txn",
 				strings.NewReader(`[{"KV":{"Verb":"get-tree","Key":"app/"}}]`)))
 			changed := int64(strings.Count(w.Body.String(), `"Flags":1`))
-			if w.Code != 200 || changed != changesAt || wantLists > 0 && lists.Load() != wantLists {
+			if w.Code != 200 || changed != changesAt || (wantLists > 0 && lists.Load() != wantLists) {
 				t.Errorf("with %d writes, the tree is %d after %d lists, and has %d of them", changesAt, w.Code, lists.Load(), changed)
 			}
 		})

@@ -23,7 +23,7 @@ const rolloutWait = 300 * time.Millisecond
 func (s *server) serveStale(w http.ResponseWriter, r *http.Request, q *query) (err error) {
 	loss, opening := s.outage.lossOf(q), r.Context()
 	left := coordinator.StallTimeout(opening) - time.Since(loss.since)
-	isOverdue := loss.isOpen() && left <= 0 || s.outage.goesOn()
+	isOverdue := (loss.isOpen() && left <= 0) || s.outage.goesOn()
 	if loss.isOpen() || isOverdue {
 		var cancel context.CancelFunc
 		opening, cancel = context.WithTimeout(coordinator.WithStallTimeout(opening, 0), rolloutWait)
@@ -56,7 +56,7 @@ func (s *server) serveStale(w http.ResponseWriter, r *http.Request, q *query) (e
 // mayReadAgain reports whether a read has ended without a response, and the other kind of read may give one. If so, it
 // removes the headers that the read may have set.
 func mayReadAgain(w http.ResponseWriter, err error) bool {
-	if !errors.Is(err, authz.ErrQuorumUnavailable) && !errors.Is(err, coordinator.ErrHasQuorum) || httpapi.Begun(w) {
+	if (!errors.Is(err, authz.ErrQuorumUnavailable) && !errors.Is(err, coordinator.ErrHasQuorum)) || httpapi.Begun(w) {
 		return false
 	}
 	for _, name := range []string{staleHeader, "X-Consul-NextToken", "X-Consul-Results-Filtered-By-Acls"} {

@@ -32,7 +32,7 @@ func TestDeleteTreeBeginsAgainForANewKey(t *testing.T) {
 		})
 		w := sendOperation(newRouter(t, f, Options{}), "delete-tree", "t/")
 		left := f.Keys()
-		if w.Code != want || want == 200 && len(left) != 1 || want == 500 && len(left) != 2+added {
+		if w.Code != want || (want == 200 && len(left) != 1) || (want == 500 && len(left) != 2+added) {
 			t.Errorf("with %d new keys: %d %s, and %v are left", added, w.Code, w.Body, left)
 		}
 	}
@@ -44,7 +44,7 @@ func TestDeleteTreeHasALimit(t *testing.T) {
 		f := clustertest.NewStore(t)
 		f.Fill(numbered("t/%d", keys)...)
 		w := sendOperation(newRouter(t, f, Options{}), "delete-tree", "t/")
-		if left := f.Keys(); w.Code != want || want == 200 && len(left) > 0 || want == 413 && len(left) != keys {
+		if left := f.Keys(); w.Code != want || (want == 200 && len(left) > 0) || (want == 413 && len(left) != keys) {
 			t.Errorf("with %d keys: %d %s, and %d are left", keys, w.Code, w.Body, len(left))
 		}
 	}

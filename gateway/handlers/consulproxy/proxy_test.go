@@ -119,7 +119,7 @@ func TestRefusals(t *testing.T) {
 		t.Helper()
 		kind := w.Header().Get("Content-Type")
 		if w.Code != code || !strings.Contains(w.Body.String(), text) ||
-			code != 200 && kind != "text/plain; charset=utf-8" {
+			(code != 200 && kind != "text/plain; charset=utf-8") {
 			t.Errorf("%s = %d %s %q, want %d %q", what, w.Code, kind, w.Body, code, text)
 		}
 	}
@@ -166,7 +166,7 @@ func TestLargeBodiesArriveWhole(t *testing.T) {
 		p.maxBody = 2 * maxBuffered
 		for size, code := range map[int]int{maxBuffered: 200, 2 * maxBuffered: 200, 2*maxBuffered + 1: 413} {
 			w := send(mounted(p), "PUT /v1/x", strings.Repeat("v", size))
-			if w.Code != code || code == 200 && w.Body.Len() != size+1 {
+			if w.Code != code || (code == 200 && w.Body.Len() != size+1) {
 				t.Errorf("%d bytes: %d with %d bytes, want %d", size, w.Code, w.Body.Len(), code)
 			}
 		}

@@ -45,7 +45,7 @@ var startupReads = []string{
 
 // isOpenToRemote reports whether remote clients may send a request.
 func isOpenToRemote(r *http.Request) bool {
-	return isForLocks(r) || r.Method == http.MethodGet && slices.Contains(startupReads, r.URL.EscapedPath())
+	return isForLocks(r) || (r.Method == http.MethodGet && slices.Contains(startupReads, r.URL.EscapedPath()))
 }
 
 // remoteKey marks the context of a remote request that admitRemote has let in.
@@ -58,7 +58,7 @@ func isAdmittedRemote(r *http.Request) bool { return r.Context().Value(remoteKey
 func isForLocks(r *http.Request) bool {
 	path := r.URL.EscapedPath()
 	return !strings.Contains(path, "%") && path == httpapi.CleanPath(path) &&
-		(strings.HasPrefix(path, sessionPath) || path == selfPath && r.Method == http.MethodGet)
+		(strings.HasPrefix(path, sessionPath) || (path == selfPath && r.Method == http.MethodGet))
 }
 
 // isSessionList reports whether a request for locks may get a large response.

@@ -39,14 +39,14 @@ func (t *traces) noteOld(l asof.Line) {
 
 // note adds a record of the key, whose value has or had size bytes.
 func (t *traces) note(rec record.Record, size int) {
-	t.emptyValue = t.emptyValue || rec.Exists() && size == 0
-	t.mark = t.mark || rec.Deleted && rec.Known().IsCopy()
+	t.emptyValue = t.emptyValue || (rec.Exists() && size == 0)
+	t.mark = t.mark || (rec.Deleted && rec.Known().IsCopy())
 	t.transaction = t.transaction || rec.Lock != nil
 }
 
 // hasValues reports whether the key has had an old value that isn't empty. A mark beside an empty value may be an adoption's
 // deletion of that.
-func (t *traces) hasValues() bool { return t.value || t.mark && !t.emptyValue }
+func (t *traces) hasValues() bool { return t.value || (t.mark && !t.emptyValue) }
 
 // runAndIdentify is run, and also says what the cluster has had under the key's name.
 func (e *erasureRun) runAndIdentify(ctx context.Context) (erasure.Found, error) {
@@ -62,7 +62,7 @@ func (e *erasureRun) runAndIdentify(ctx context.Context) (erasure.Found, error) 
 	switch {
 	case err != nil:
 		return "", err
-	case rewrote && !e.traces.sameSize || e.traces.hasValues():
+	case (rewrote && !e.traces.sameSize) || e.traces.hasValues():
 		return erasure.FoundValues, nil
 	case e.traces.historyErr != nil:
 		return "", httpapi.NotReady.WithDetail("no node has an old value under this name, but the history that shows whether " +

@@ -79,7 +79,7 @@ func endOf(q asof.Query, now time.Time) record.Version {
 func beforeLastChange(ctx context.Context, source historyquery.Source, key string, at record.Version) (asof.Place, error) {
 	for range 2 {
 		lines, _, err := source.Changes(ctx, asof.Query{Key: key, From: at, To: at, Most: 1})
-		if _, isTooOld := errors.AsType[*asof.TooOld](err); isTooOld || err == nil && len(lines) == 0 {
+		if _, isTooOld := errors.AsType[*asof.TooOld](err); isTooOld || (err == nil && len(lines) == 0) {
 			return asof.Place{Key: key}, nil
 		}
 		if err != nil {

@@ -84,7 +84,7 @@ func (f *fake) changes(q asof.Query) ([]asof.Line, *asof.Place, error) {
 			continue
 		}
 		l.Size = len(l.Value)
-		if !q.Values || q.Largest > 0 && l.Size > q.Largest {
+		if !q.Values || (q.Largest > 0 && l.Size > q.Largest) {
 			l.Value, l.Type, l.Flags = nil, nil, 0
 		}
 		if found = append(found, l); len(found) == most {

@@ -68,7 +68,7 @@ func (t *Transactions) Changes(ctx context.Context, q asof.Query) ([]asof.Line, 
 		// Nodes repeat a line at its Origin, from when the transaction hadn't begun. A line at the commit
 		// version has the new value, or the old one after a rollback.
 		if id.IsZero() || l.Version != record.BallotOf(id) || id.After(q.To) ||
-			i+1 < len(lines) && lines[i+1].Key == l.Key && lines[i+1].Version == id {
+			(i+1 < len(lines) && lines[i+1].Key == l.Key && lines[i+1].Version == id) {
 			continue
 		}
 		outcome, err := t.decisionOf(ctx, id)
@@ -89,7 +89,7 @@ func (t *Transactions) Changes(ctx context.Context, q asof.Query) ([]asof.Line, 
 		resolved, added = append(resolved, l), added+len(l.Value)
 		// The next page must not begin with the nodes' own line of this change.
 		end := q.Place(l)
-		if next != nil && next.Compare(end) < 0 || added >= historyquery.MaxLookupBytes && i+1 < len(lines) {
+		if (next != nil && next.Compare(end) < 0) || (added >= historyquery.MaxLookupBytes && i+1 < len(lines)) {
 			return resolved, &end, nil
 		}
 	}

@@ -68,7 +68,7 @@ func TestUndo(t *testing.T) {
 				tt.code, tt.want)
 		}
 		got := store.Held(key)
-		written := got.Exists() != before.Exists() || got.Exists() && got.Known() != before.Known()
+		written := got.Exists() != before.Exists() || (got.Exists() && got.Known() != before.Known())
 		if written != (tt.now != nil) {
 			t.Errorf("POST /undo/%s turns %.200v into %.200v", tt.path, before, got)
 		} else if want := tt.now; written && (!bytes.Equal(got.Value, want.Value) || got.Deleted != want.Deleted ||

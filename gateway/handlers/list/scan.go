@@ -66,7 +66,7 @@ func (l *lister) add(ctx context.Context, names authz.Range, found authz.Page) e
 	if keys.Len() > room {
 		keys, l.page.more = keys.First(room), true
 	}
-	l.filtered = l.filtered || found.Filtered && found.FilteredAt <= room
+	l.filtered = l.filtered || (found.Filtered && found.FilteredAt <= room)
 	var folders []string
 	keys = keys.DeleteFunc(func(key string) bool {
 		name, nested := names.NameOf(key)

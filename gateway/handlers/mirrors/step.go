@@ -121,7 +121,7 @@ func recordOf(c changeset.Change) (record.Record, error) {
 	rec := record.Record{Key: c.Key, Value: c.Value, Deleted: c.Delete, Expires: c.Expires}
 	isPut := c.Value != nil && !c.Delete
 	isDeletion := c.Delete && c.Value == nil && !c.HasMetadata()
-	if c.Check || !isPut && !isDeletion {
+	if c.Check || (!isPut && !isDeletion) {
 		return rec, httpapi.BadRequest.WithDetail(`a key of a mirror's step needs either a value, or only "delete":true`)
 	}
 	if c.Flags != nil {

@@ -39,6 +39,6 @@ func isProxied(r *http.Request) bool {
 	}
 	host := (&url.URL{Host: r.Host}).Hostname()
 	addr, err := netip.ParseAddr(host)
-	isLocalhost := host == "localhost" || err == nil && addr.IsLoopback() // as for a container's published port
+	isLocalhost := host == "localhost" || (err == nil && addr.IsLoopback()) // as for a container's published port
 	return r.Header.Get("Sec-Fetch-Mode") != "" && !isLocalhost
 }

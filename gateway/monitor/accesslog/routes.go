@@ -84,7 +84,7 @@ func subjectOf(x httpapi.Exchange) subject {
 	case "/export", "/past":
 		query := r.URL.Query()
 		// Nodes and gateways send /past an empty key with each prefix.
-		if query.Get("key") != "" || route == "/export" && query.Has("key") {
+		if query.Get("key") != "" || (route == "/export" && query.Has("key")) {
 			return key(a, query.Get("key"))
 		}
 		return prefix(a, query.Get("prefix"))

@@ -111,7 +111,7 @@ func (f *Facts) adviseOnReplica(s *Status, id string) {
 // "failed" as unreachable, although their links to it work.
 func (f *Facts) isSilentOrFailed(id string) bool {
 	r := f.Reports[id]
-	return !f.Copies.Answered[id] || r != nil && r.Failure != "" ||
+	return !f.Copies.Answered[id] || (r != nil && r.Failure != "") ||
 		slices.ContainsFunc(f.View.Members(), func(m placement.Member) bool { return m.ID == id && m.Silent })
 }
 

@@ -118,7 +118,7 @@ func (f *Facts) isCutOff() bool {
 		if f.Copies.Answered[m.ID] {
 			return false
 		}
-		passes = passes || !m.Failing && doc.Has(m.ID, m.Disk)
+		passes = passes || (!m.Failing && doc.Has(m.ID, m.Disk))
 	}
 	return passes
 }

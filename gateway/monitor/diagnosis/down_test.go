@@ -207,7 +207,7 @@ func TestJudgement(t *testing.T) {
 				t.Errorf("%s, down: %v, awaited: %v; want %s, [%s] and [%s]", s.State, down,
 					s.Awaited, tt.level, tt.down, tt.awaited)
 			}
-			if isDown := s.State == Down; (s.Unavailable > 0) != isDown || isDown && s.MoveLeft > 0 {
+			if isDown := s.State == Down; (s.Unavailable > 0) != isDown || (isDown && s.MoveLeft > 0) {
 				t.Errorf("%s with %d slots unavailable, and a move that ends in %v s", s.State,
 					s.Unavailable, s.MoveLeft)
 			}

@@ -55,7 +55,7 @@ func (f *Facts) shortMemoryAdvice(ids ...string) string {
 func (f *Facts) hasManyDeletedKeys(id string) bool {
 	const noticeableShare = 32
 	growth, report := f.Copies.Conditions[id].Growth, f.Reports[id]
-	return growth.Deleted > growth.Memory.Used/noticeableShare || report != nil && report.Tombstones > report.Keys
+	return growth.Deleted > growth.Memory.Used/noticeableShare || (report != nil && report.Tombstones > report.Keys)
 }
 
 // deletedKeysAdvice says when deleted keys give their room back. They are collected only while all replicas answer.

@@ -13,7 +13,7 @@ func (f *Facts) addSlow(s *Status) {
 	for _, found := range slowness.Merge(f.Slow) {
 		row := slices.IndexFunc(s.Nodes, func(n Node) bool { return found.Kind == slowness.Node && n.ID == found.Name })
 		hasLeft := found.Kind == slowness.Node && row < 0
-		if hasLeft || found.Kind == slowness.Consul && f.Trouble != nil { // that trouble has its own line
+		if hasLeft || (found.Kind == slowness.Consul && f.Trouble != nil) { // that trouble has its own line
 			continue
 		}
 		s.Slow = append(s.Slow, found)

@@ -166,7 +166,7 @@ func (r *Readers) Of(key string) (found []Reader) {
 	defer r.mu.Unlock()
 	r.forgetLocked()
 	add := func(reader *Reader) {
-		if reader.Key == key || reader.Prefix && strings.HasPrefix(key, reader.Key) {
+		if reader.Key == key || (reader.Prefix && strings.HasPrefix(key, reader.Key)) {
 			found = append(found, *reader)
 		}
 	}

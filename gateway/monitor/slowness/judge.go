@@ -133,12 +133,12 @@ func (f facts) causeOf(p peer) Cause {
 	pings := func(p peer) int { return p.latePings }
 	// Less evidence is enough if the node finds its own links late, too, and no copy explains that.
 	confirms := p.vitals.Late >= lasting/2 && !p.vitals.Copying
-	isLate := standsOut(persistent, false, pings) || confirms && standsOut(lasting, true, pings) ||
-		p.named && standsOut(lasting/2, true, pings)
+	isLate := standsOut(persistent, false, pings) || (confirms && standsOut(lasting, true, pings)) ||
+		(p.named && standsOut(lasting/2, true, pings))
 	isCalm := lowMedian(otherVitals, wait) < busyWait // among saturated nodes, chance decides who is late
 	isLate = isLate && isCalm
 	flaps := standsOut(flapping, p.vitals.Outages >= flapping, func(p peer) int { return p.outages })
-	stalls := p.vitals.Stall >= someStall || flaps && p.vitals.Pauses > 0
+	stalls := p.vitals.Stall >= someStall || (flaps && p.vitals.Pauses > 0)
 	switch {
 	case (isLate || flaps) && !p.tells: // without vitals, a starved or crashing node looks like a bad link
 		return Unknown

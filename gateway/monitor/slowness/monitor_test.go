@@ -217,7 +217,7 @@ func play(t *testing.T, seed uint64, f fault, want []string) {
 		named := w.pass(current, second-begins)
 		isWrong := slices.ContainsFunc(named, func(n string) bool { return !slices.Contains(want, n) })
 		isMissing := second >= begins+19 && second < ends && !slices.Equal(named, want)
-		if isWrong || isMissing || second == ends+59 && len(named) > 0 {
+		if isWrong || isMissing || (second == ends+59 && len(named) > 0) {
 			t.Fatalf("seed %d: after %d s, the status names %q. The fault is %q.\n%s", seed, second+1-begins, named, want, &w.log)
 		}
 	}

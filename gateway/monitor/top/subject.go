@@ -68,7 +68,7 @@ func consulSubject(e httpapi.Exchange) subject {
 	if name != "" {
 		name = strings.TrimPrefix(httpapi.CleanPath(name), "/")
 	}
-	if method := e.Request.Method; recurse && method != http.MethodPut || keys && method == http.MethodGet {
+	if method := e.Request.Method; (recurse && method != http.MethodPut) || (keys && method == http.MethodGet) {
 		return subject{prefix, name}
 	}
 	return subject{oneKey, name}

@@ -62,7 +62,7 @@ func expectTrust(t *testing.T, c *settings.Consul, other *api.Client, when strin
 	for _, client := range []*api.Client{c.Client, other} {
 		_, err := client.Agent().Self()
 		_, isDistrusted := errors.AsType[*tls.CertificateVerificationError](err)
-		if want && err != nil || !want && !isDistrusted {
+		if (want && err != nil) || (!want && !isDistrusted) {
 			t.Errorf("%s: %v, want the agent trusted: %v", when, err, want)
 		}
 	}

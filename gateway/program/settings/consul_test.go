@@ -199,7 +199,7 @@ func TestClientToken(t *testing.T) {
 		}
 		got, err := settings.ClientToken()
 		if got != tt.want || (err != nil) != (tt.wrong != "") ||
-			err != nil && !strings.Contains(err.Error(), tt.wrong) {
+			(err != nil && !strings.Contains(err.Error(), tt.wrong)) {
 			t.Errorf("%q, in a file %q: %q, %v, want %q, %s", tt.env, tt.file, got, err, tt.want, tt.wrong)
 		}
 	}

@@ -42,7 +42,7 @@ func checkQuotedFlags(given FlagValues) error {
 func CheckQuotedVariables(m machine.Machine, fs *flag.FlagSet) error {
 	for _, name := range variableNames(m) {
 		isOfCommand := name == "RINGKV_GATEWAY" || name == "RINGKV_TEMPORARY_DIRS"
-		isRead := slices.Contains(consulVariables, name) || fs == nil && isOfCommand
+		isRead := slices.Contains(consulVariables, name) || (fs == nil && isOfCommand)
 		if isRead && quoted.MatchString(m.Getenv(name)) {
 			return fmt.Errorf(hasQuotes, name)
 		}

@@ -115,8 +115,8 @@ func explainValue(fs *flag.FlagSet, what string) string {
 	}
 	fs.VisitAll(func(f *flag.Flag) {
 		got, ok := f.Value.(flag.Getter)
-		if !ok || !strings.Contains(before, " -"+f.Name+": ") &&
-			!strings.Contains(before, `"`+f.Name+`" from environment`) {
+		if !ok || (!strings.Contains(before, " -"+f.Name+": ") &&
+			!strings.Contains(before, `"`+f.Name+`" from environment`)) {
 			return
 		}
 		switch got.Get().(type) {

@@ -169,7 +169,7 @@ func TestACertificateNeedsItsKey(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := f.Check(); (err == nil) != (tt.want == "") ||
-			err != nil && !strings.Contains(err.Error(), tt.want) {
+			(err != nil && !strings.Contains(err.Error(), tt.want)) {
 			t.Errorf("%q: %v, want %q", tt.args, err, tt.want)
 		}
 	}

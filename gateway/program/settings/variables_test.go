@@ -49,7 +49,7 @@ func TestEnvironmentWarnings(t *testing.T) {
 	} {
 		for fs, want := range map[*flag.FlagSet]string{serverFlags(): c.ofServer, nil: c.ofCommand} {
 			got := strings.Join(settings.EnvironmentWarnings(machineWith(strings.Split(c.variables, ",")...), fs), "\n")
-			if !strings.Contains(got, want) || want == "" && got != "" || strings.Contains(got, "secret") {
+			if !strings.Contains(got, want) || (want == "" && got != "") || strings.Contains(got, "secret") {
 				t.Errorf("%s, in the command: %t: got %q, want %q", c.variables, fs == nil, got, want)
 			}
 		}

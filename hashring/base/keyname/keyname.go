@@ -167,7 +167,7 @@ func Warning(key string) string {
 	previous := rune(0)
 	for _, r := range key { // a variation selector belongs behind an emoji, the digit of a keycap, or an ideograph
 		if r > unicode.MaxLatin1 && (unicode.Is(unicode.Other_Default_Ignorable_Code_Point, r) ||
-			previous <= unicode.MaxASCII && unicode.IsLetter(previous) && unicode.Is(unicode.Variation_Selector, r)) {
+			(previous <= unicode.MaxASCII && unicode.IsLetter(previous) && unicode.Is(unicode.Variation_Selector, r))) {
 			return fmt.Sprintf("the key %+.200q has the invisible character %U, and only looks like the key without it", key, r)
 		}
 		previous = r

@@ -25,7 +25,7 @@ func TestRules(t *testing.T) {
 				t.Errorf("rule %d of %.20q: %v", i+1, name, err)
 			}
 		}
-		if got := Warning(name); !strings.Contains(got, want.warning) || want.warning == "" && got != "" {
+		if got := Warning(name); !strings.Contains(got, want.warning) || (want.warning == "" && got != "") {
 			t.Errorf("Warning(%.20q) = %s, want %q", name, got, want.warning)
 		}
 	}

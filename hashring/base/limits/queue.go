@@ -150,7 +150,7 @@ func (q *Queue) wait(ctx context.Context, n int, timed bool) error {
 		q.withdraw(w)
 	}
 	timedOut := !w.granted && !errors.Is(ctx.Err(), context.Canceled)
-	if timedOut || timed && time.Since(began) > q.maxWait/4 {
+	if timedOut || (timed && time.Since(began) > q.maxWait/4) {
 		q.limit.Reached()
 	}
 	if !w.granted {

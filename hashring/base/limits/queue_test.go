@@ -103,7 +103,7 @@ func TestWhatCountsAsReached(t *testing.T) {
 			}
 			err := acquire(ctx, 1)
 			e, refused := errors.AsType[*Exceeded](err)
-			if refused != tt.refused || refused && e.Limit != "things" || len(set.Recent()) > 0 != tt.reached {
+			if refused != tt.refused || (refused && e.Limit != "things") || len(set.Recent()) > 0 != tt.reached {
 				t.Errorf("%s: %#v, and reached are %v", name, err, set.Recent())
 			}
 		})

@@ -18,7 +18,7 @@ type cover struct {
 
 func (c *cover) add(name string) {
 	at, found := slices.BinarySearch(c.prefixes, name)
-	if found || at > 0 && strings.HasPrefix(name, c.prefixes[at-1]) {
+	if found || (at > 0 && strings.HasPrefix(name, c.prefixes[at-1])) {
 		return
 	}
 	shared := ""

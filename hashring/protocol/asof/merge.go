@@ -192,7 +192,7 @@ func (u *Union) Merge() (lines []Line, next *Place) {
 	// A new replica answers, too, and its page may end long before those of the nodes that it copies from.
 	mayCount := func(node string) bool {
 		for slot := range u.slots() {
-			if u.covers(node, slot) || u.mayContribute(node, slot) && depthOf(slot) > 0 {
+			if u.covers(node, slot) || (u.mayContribute(node, slot) && depthOf(slot) > 0) {
 				return true
 			}
 		}
@@ -205,7 +205,7 @@ func (u *Union) Merge() (lines []Line, next *Place) {
 	}
 	counts := func(node string, l *Line) bool {
 		slot := hashring.SlotOf(l.Key)
-		return u.covers(node, slot) || depthOf(slot) > 0 && u.contributes(node, slot, depthOf(slot), l)
+		return u.covers(node, slot) || (depthOf(slot) > 0 && u.contributes(node, slot, depthOf(slot), l))
 	}
 	runs := make([][]*Line, 0, 2*len(u.Answers))
 	for node, a := range u.Answers {

@@ -76,7 +76,7 @@ func (r *Request) MayHold(rec *record.Record) bool {
 	}
 	id, isDecision := record.TransactionOf(rec.Key)
 	isPlan := strings.HasPrefix(rec.Key, record.PlansPrefix)
-	return isDecision && !id.After(r.UpTo) || isPlan && !rec.Known().After(r.UpTo)
+	return (isDecision && !id.After(r.UpTo)) || (isPlan && !rec.Known().After(r.UpTo))
 }
 
 // isOld reports whether a record of the key is from before UpTo, and not the value that the key has there.

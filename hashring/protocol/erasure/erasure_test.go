@@ -67,7 +67,7 @@ func TestRedactTakesOnlyOldValuesOfTheKey(t *testing.T) {
 		isSearched := slices.ContainsFunc(request.Ranges(), func(r KeyRange) bool {
 			return r.First <= test.rec.Key && test.rec.Key <= r.Last
 		})
-		if got != test.want || got != stays && !isSearched {
+		if got != test.want || (got != stays && !isSearched) {
 			t.Errorf("%s: %s, want %s. Ranges has it: %t", name, got, test.want, isSearched)
 		}
 	}

@@ -29,7 +29,7 @@ func checkEscapes(t *testing.T, s []byte) {
 		t.Fatalf("AppendEscaped(%q) = %s, and EscapedLen = %d, want %s", s, got[1:], EscapedLen(s), want)
 	}
 	isText := !bytes.ContainsFunc(s, func(c rune) bool { return c < ' ' && !strings.ContainsRune("\t\n\r", c) })
-	if back, ok := Decode(want, false); ok != isText || ok && !bytes.Equal(back, s) {
+	if back, ok := Decode(want, false); ok != isText || (ok && !bytes.Equal(back, s)) {
 		t.Fatalf("Decode(%s) = %q, %v", want, back, ok)
 	}
 }

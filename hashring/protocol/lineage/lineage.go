@@ -111,7 +111,7 @@ func Resolve(w Write, chosen record.Record, reports []Report) Outcome {
 	var isSkipped, mayBeReached, mayBeSkipped bool
 	for v, n := range t.nodes {
 		isWrite := v == w.Version
-		if n.descent == overwritten || v.After(chosen.Version) || w.Version.After(v) || isWrite && w.Plain {
+		if n.descent == overwritten || v.After(chosen.Version) || w.Version.After(v) || (isWrite && w.Plain) {
 			continue
 		}
 		switch isChosen := len(n.acceptedBy) > w.Replicas/2; {
@@ -127,7 +127,7 @@ func Resolve(w Write, chosen record.Record, reports []Report) Outcome {
 	}
 	// Replicas keep no links of plain writes. But no quorum accepts one that any ballot has skipped, since a majority has
 	// promised that ballot without holding the write.
-	mayBeChosen := mayBeReached || w.Plain && !isSkipped
+	mayBeChosen := mayBeReached || (w.Plain && !isSkipped)
 	switch {
 	case !certain:
 		return Unknown

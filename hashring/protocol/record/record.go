@@ -73,7 +73,7 @@ func Newer(a, b Record) Record {
 	if b.Version.After(a.Version) {
 		a, b = b, a
 	}
-	if a.Collides(b.Version) || a.Version == b.Version && b.Collided() {
+	if a.Collides(b.Version) || (a.Version == b.Version && b.Collided()) {
 		a = a.MarkCollided()
 	}
 	a.Ballot = Later(a.Ballot, b.Ballot)

@@ -65,7 +65,7 @@ func TestUnfinishedRecords(t *testing.T) {
 		"deleted decision": {record.Record{Key: key, Version: afterwards, Deleted: true}, false},
 		"ballot alone":     {record.Record{Key: key, Ballot: afterwards}, false},
 	} {
-		if got := test.Unfinished(); got.IsZero() == test.unfinished || test.unfinished && got != transaction {
+		if got := test.Unfinished(); got.IsZero() == test.unfinished || (test.unfinished && got != transaction) {
 			t.Errorf("%s: Unfinished() = %v", name, got)
 		}
 	}

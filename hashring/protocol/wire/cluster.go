@@ -12,7 +12,7 @@ func (p *Pool) followCluster() {
 		return
 	}
 	own := p.opts.ClusterID()
-	if bound := p.cluster.Load(); own == "" || bound != nil && *bound == own {
+	if bound := p.cluster.Load(); own == "" || (bound != nil && *bound == own) {
 		return
 	}
 	p.bind(own)

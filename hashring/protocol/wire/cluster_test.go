@@ -19,7 +19,7 @@ func TestConnectionsLeadToOneCluster(t *testing.T) {
 	expect := func(id string, n *node, refusal string) {
 		t.Helper()
 		err := ask(t, p, id, n.addr, readOf("key"), patience).Err
-		if (err == nil) != (refusal == "") || err != nil && !strings.Contains(err.Error(), refusal) {
+		if (err == nil) != (refusal == "") || (err != nil && !strings.Contains(err.Error(), refusal)) {
 			t.Errorf("as a caller of %q, %s gives the error %v, want %q", own.Load(), id, err, refusal)
 		}
 	}

@@ -62,7 +62,7 @@ func TestTheHandshakeComparesClusterIDs(t *testing.T) {
 			newMemory())
 		p := startPool(t, PoolOptions{ClusterID: func() string { return c.asker }})
 		got := ask(t, p, "n1", n.addr, readOf("key"), patience)
-		if (got.Err == nil) != (c.want == "") || got.Err != nil && !strings.Contains(got.Err.Error(), c.want) {
+		if (got.Err == nil) != (c.want == "") || (got.Err != nil && !strings.Contains(got.Err.Error(), c.want)) {
 			t.Errorf("%+v: the reply is %v", c, got.Err)
 		}
 	}

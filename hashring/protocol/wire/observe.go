@@ -102,7 +102,7 @@ func (n *peer) observeLocked(ping, request time.Duration, heard bool) {
 // noteOutageLocked notes that the node has stopped responding, unless it has said that it shuts down.
 func (n *peer) noteOutageLocked() {
 	p := &n.punctuality
-	p.Outage = p.Outage || p.up && !n.leaving
+	p.Outage = p.Outage || (p.up && !n.leaving)
 	p.up = false
 }
 

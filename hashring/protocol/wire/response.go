@@ -73,7 +73,7 @@ func (c *codec) response(resp *Response) {
 	if c.reading && resp.Status == okAndOld {
 		resp.Status, resp.IsOld = OK, true
 	}
-	if resp.Stop != nil || c.reading && status&stopBit != 0 {
+	if resp.Stop != nil || (c.reading && status&stopBit != 0) {
 		c.stop(optional(c, &resp.Stop))
 	}
 	if Status(status&^statusBits) == okWithParts {
@@ -186,7 +186,7 @@ func (p *SlotReport) check(maxValue int) error {
 	}
 	for i := range p.Records {
 		r := &p.Records[i]
-		if r.Key == "" || len(r.Key) > MaxKey || r.Version.IsZero() && r.Ballot.IsZero() {
+		if r.Key == "" || len(r.Key) > MaxKey || (r.Version.IsZero() && r.Ballot.IsZero()) {
 			return errNoRecord
 		}
 		if err := checkRecord(r, maxValue); err != nil {
@@ -208,7 +208,7 @@ func (c *codec) report(p *SlotReport) {
 	// All flags are taken. So the last one stands for ranges in a report without growth.
 	lastFlag := deleted || len(p.Ranges) > 0
 	// In the same way, the one before it stands for ages in a report without a condition.
-	growth = growth || p.Ages != nil && !condition
+	growth = growth || (p.Ages != nil && !condition)
 	c.flags(&p.More, &p.Same, &damaged, &slots, &holds, &extended, &growth, &lastFlag)
 	deleted = lastFlag && growth
 	if lastFlag && !growth {

@@ -55,7 +55,7 @@ func (s *Scan) check() error {
 
 func (p *SlotReport) checkRanges() error {
 	// Ranges share a flag with a member of the condition.
-	if len(p.Ranges) > MaxRanges || len(p.Ranges) > 0 && p.Condition != nil {
+	if len(p.Ranges) > MaxRanges || (len(p.Ranges) > 0 && p.Condition != nil) {
 		return errRanges
 	}
 	for _, r := range p.Ranges {

@@ -152,7 +152,7 @@ func (n *peer) checkTimeouts(t tick) (busy, slow bool, used time.Time) {
 	if n.leaving && !waiting && n.end != nil {
 		n.end(errLeaving)
 	}
-	busy = waiting || n.end != nil && (n.health.pinged || slow)
+	busy = waiting || (n.end != nil && (n.health.pinged || slow))
 	used = n.used
 	n.mu.Unlock()
 	for _, c := range late {
@@ -184,7 +184,7 @@ func (n *peer) judgeLocked(t tick, unanswered, forKey time.Duration) (slow bool)
 		h.until = t.now.Add(silentFor)
 	}
 	slow = t.now.Before(h.until)
-	silent := n.why != nil || slow && (!t.mostSlow || n.unheard >= limit)
+	silent := n.why != nil || (slow && (!t.mostSlow || n.unheard >= limit))
 	if silent && !n.silent.Load() {
 		n.pool.metrics.silent.Inc()
 	}
@@ -218,8 +218,8 @@ func (n *peer) pingLocked(listening time.Time, slow bool) {
 			n.end(errMute)
 		}
 		h.at, h.heard = listening, false // the pong is queued behind other answers
-	case !h.pinged && (slow && since >= pingEvery || len(n.watches) > 0 && since >= pingWatches ||
-		h.wanted && since >= pingWanted || n.wantsSampleLocked() || n.isPingPlanned(since)):
+	case !h.pinged && ((slow && since >= pingEvery) || (len(n.watches) > 0 && since >= pingWatches) ||
+		(h.wanted && since >= pingWanted) || n.wantsSampleLocked() || n.isPingPlanned(since)):
 		h.due, h.pinged, h.at, h.heard, h.wanted = true, true, listening, false, false
 		poll.Wake(n.wake)
 	}

@@ -146,7 +146,7 @@ func (c *Cluster) BeginUpgrade() { c.isUpgrading.Store(true) }
 // scheduler would decide whether the next read meets a replica that lags, and backs off.
 func (c *Cluster) Send(node, _ string, req *wire.Request, _ time.Time, to chan<- wire.Reply) {
 	switch n := c.nodes[node]; {
-	case n == nil || c.onlyA.Load() && node != "a":
+	case n == nil || (c.onlyA.Load() && node != "a"):
 		to <- wire.Reply{Node: node, Err: fmt.Errorf("refused the connection: %w", wire.ErrNotSent)}
 	case req.List.Snapshot != nil && c.isUpgrading.Load() && node != "a":
 		to <- wire.Reply{Node: node, Response: wire.Response{Status: wire.BadRequest}}

@@ -119,7 +119,7 @@ func startCounter(t testing.TB, c Target, key string, clients int, by string) *c
 	gateways := c.Gateways()
 	for i := range clients {
 		gateway := c.Address(t, gateways[i%len(gateways)])
-		cas := by == "cas" || by != "If-Match" && i%2 == 0
+		cas := by == "cas" || (by != "If-Match" && i%2 == 0)
 		k.clients.Go(func() (err error) {
 			for attempt := 0; err == nil && k.ctx.Err() == nil; attempt++ {
 				k.awaitRound()
@@ -170,8 +170,8 @@ func (k *counter) send(method, gateway, path string, value *tally, headers ...st
 	}
 	for end := time.Now().Add(waitLimit); ; {
 		r := k.client.Do(context.WithoutCancel(k.ctx), method, gateway, path, body, headers...)
-		refused := r.Error == "overloaded" && r.Outcome == "none" ||
-			r.Status == 500 && isRefusal(r.Text)
+		refused := (r.Error == "overloaded" && r.Outcome == "none") ||
+			(r.Status == 500 && isRefusal(r.Text))
 		if !refused || k.fakeTime || time.Now().After(end) {
 			return r
 		}
@@ -192,8 +192,8 @@ func (k *counter) write(gateway, path string, value tally, headers ...string) (r
 	moving := k.moving.Load()
 	r = k.send("PUT", gateway, path, &value, headers...)
 	unknown := r.Outcome == "unknown" ||
-		r.Status == 500 && strings.Contains(r.Text, "a write may have happened")
-	if !unknown || !moving && !k.moving.Load() {
+		(r.Status == 500 && strings.Contains(r.Text, "a write may have happened"))
+	if !unknown || (!moving && !k.moving.Load()) {
 		return r, false
 	}
 	k.mu.Lock()

@@ -181,8 +181,8 @@ func (l *Load) send(addr string, client, i int, s Step, seen map[string]oracle.A
 	outcome, answer := r.Verdict(s.Kind)
 	running.End(outcome, answer)
 	switch {
-	case outcome != oracle.OK || s.Kind == oracle.Cas && !answer.Found:
-	case s.Kind == oracle.Delete || s.Kind == oracle.Get && !answer.Found:
+	case outcome != oracle.OK || (s.Kind == oracle.Cas && !answer.Found):
+	case s.Kind == oracle.Delete || (s.Kind == oracle.Get && !answer.Found):
 		seen[key] = oracle.Answer{}
 	case s.Kind == oracle.Get:
 		seen[key] = answer

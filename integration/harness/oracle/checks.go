@@ -35,7 +35,7 @@ func checkOrder(v *violation, ops []Op) {
 			}
 			returns = returns[1:]
 		}
-		if op.Version < newest.Version || op.Version == newest.Version && op.Kind != Get {
+		if op.Version < newest.Version || (op.Version == newest.Version && op.Kind != Get) {
 			v.add("not newer than what came before:\n%v\nthen %v", newest, op)
 		}
 	}
@@ -51,7 +51,7 @@ func checkSame(v *violation, ops []Op) {
 		if !known {
 			continue
 		}
-		if contentOf(op) != contentOf(other) || op.Kind != Get && other.Kind != Get {
+		if contentOf(op) != contentOf(other) || (op.Kind != Get && other.Kind != Get) {
 			v.add("one version, two writes:\n%v\n%v", other, op)
 		}
 	}

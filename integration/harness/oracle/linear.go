@@ -23,7 +23,7 @@ const (
 func CheckLinear(ops []Op, timeout time.Duration) error {
 	return eachKey("each key is linearizable", ops, func(v *violation, key string, ops []Op) {
 		ops = slices.DeleteFunc(ops, func(op Op) bool {
-			return op.Outcome == Failed || op.Kind == Get && op.Outcome != OK
+			return op.Outcome == Failed || (op.Kind == Get && op.Outcome != OK)
 		})
 		clients := map[int]bool{}
 		for _, op := range ops {
@@ -111,7 +111,7 @@ func (c content) String() string {
 
 // contentOf returns what op has written or read.
 func contentOf(op Op) content {
-	return content{present: op.puts() || (op.Kind == Get || op.Kind == Rewrite) && op.Found, value: op.Value}
+	return content{present: op.puts() || ((op.Kind == Get || op.Kind == Rewrite) && op.Found), value: op.Value}
 }
 
 // follows reports whether o may happen when the key holds before, and what it holds then.
@@ -124,7 +124,7 @@ func (o Op) follows(before content) (possible bool, after content) {
 		return before.unseen || before == after, after
 	case Cas:
 		matches := before == content{present: !o.Absent, value: o.Wanted} ||
-			before.unseen && o.Found
+			(before.unseen && o.Found)
 		if !matches {
 			after = before
 		}

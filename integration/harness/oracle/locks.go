@@ -26,7 +26,7 @@ func CheckLocks(requests []Request, sessions Sessions, skew time.Duration) error
 		if r.InvalidSession && r.Return < sessions[r.Session].Ended {
 			v.add("a living session was called invalid: %v", r)
 		}
-		if r.Outcome == OK || r.Outcome == Unknown && !r.reads() {
+		if r.Outcome == OK || (r.Outcome == Unknown && !r.reads()) {
 			folders[r.folder()] = append(folders[r.folder()], r)
 		}
 	}

@@ -167,7 +167,7 @@ func (s *orderSearch) fitsUnchanged(st *step) bool {
 	if st.reads() {
 		return s.firstMismatch(st) < 0
 	}
-	return st.Refused && (!s.holds(st.Request) || st.Verb == Acquire && s.state[st.Key].delayedBy != "")
+	return st.Refused && (!s.holds(st.Request) || (st.Verb == Acquire && s.state[st.Key].delayedBy != ""))
 }
 
 // firstMismatch returns the index in st.uses of a key that isn't as the read st shows it, or -1.
@@ -186,7 +186,7 @@ func (s *orderSearch) holds(r *Request) bool {
 		}
 	}
 	holder := s.state[r.Key].Session
-	return r.Session == "" || holder == r.Session || r.Verb == Acquire && holder == ""
+	return r.Session == "" || holder == r.Session || (r.Verb == Acquire && holder == "")
 }
 
 // mayWrite reports whether a write can take effect now.

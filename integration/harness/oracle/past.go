@@ -72,7 +72,7 @@ func CheckPast(ops []Op, reads []PastRead, apart time.Duration) error {
 func (r PastRead) wrong(writes []Op, apart int64) (why string) {
 	why = "and nobody had written that"
 	for _, w := range writes {
-		if !r.shows(w) || w.Call > r.At+apart || r.Version != "" && w.versionAt(r.Call) > r.Version {
+		if !r.shows(w) || w.Call > r.At+apart || (r.Version != "" && w.versionAt(r.Call) > r.Version) {
 			continue
 		}
 		if !w.acknowledgedAt(r.Call) && !w.openAt(r.Call) {
@@ -96,8 +96,8 @@ func (r PastRead) mustPrefer(later, w Op, apart int64) bool {
 		return false
 	}
 	version := w.versionAt(r.Call)
-	follows := later.Call > w.settled() || version != "" && later.Version > version
-	isDue := later.Return < r.At-apart || later.Version != "" && later.Version <= r.Version
+	follows := later.Call > w.settled() || (version != "" && later.Version > version)
+	isDue := later.Return < r.At-apart || (later.Version != "" && later.Version <= r.Version)
 	return follows && isDue
 }
 

@@ -111,7 +111,7 @@ func (c *cluster) join(get Op) {
 func zonesOf(values map[string]*cluster, ops []Op) (stretches, instants []*cluster) {
 	for _, c := range values {
 		switch {
-		case !c.write.writes() || c.write.Outcome == Unknown && !c.read:
+		case !c.write.writes() || (c.write.Outcome == Unknown && !c.read):
 			// It may never have happened, and nobody saw it.
 		case c.known < c.last.Call:
 			stretches = append(stretches, c)
@@ -120,7 +120,7 @@ func zonesOf(values map[string]*cluster, ops []Op) (stretches, instants []*clust
 		}
 	}
 	for _, op := range ops {
-		if op.Outcome == OK && (op.Kind == Delete || op.Kind == Get && !op.Found) {
+		if op.Outcome == OK && (op.Kind == Delete || (op.Kind == Get && !op.Found)) {
 			instants = append(instants, &cluster{write: op, known: op.Return, last: op})
 		}
 	}

@@ -131,7 +131,7 @@ func (g *gateway) readPass(holder int, limit time.Duration) (p pass) {
 	})
 	elapsed := (g.now - began) * 9 / 8
 	for _, a := range answers {
-		p.hasNew = p.hasNew || a.age <= elapsed && g.has(arrivalTimes)
+		p.hasNew = p.hasNew || (a.age <= elapsed && g.has(arrivalTimes))
 	}
 	for key, replicas := range g.replicas {
 		var held []int
@@ -145,7 +145,7 @@ func (g *gateway) readPass(holder int, limit time.Duration) (p pass) {
 		if version != held[len(held)-2] {
 			version, p.hasNew = g.get(key), p.hasNew || g.has(disputedIsNew)
 		}
-		p.hasNew = p.hasNew || !g.has(arrivalTimes) && g.writes[key][version].stamp >= began+g.skew
+		p.hasNew = p.hasNew || (!g.has(arrivalTimes) && g.writes[key][version].stamp >= began+g.skew)
 		p.versions = append(p.versions, version)
 	}
 	return p
@@ -181,7 +181,7 @@ func (g *gateway) list() []int {
 			g.mayFreeze(4)
 		}
 		switch {
-		case !p.hasNew || last != nil && g.isSame(last, p.versions) || !g.has(repeatPasses):
+		case !p.hasNew || (last != nil && g.isSame(last, p.versions)) || !g.has(repeatPasses):
 			return p.versions
 		case passes >= 3 && g.now >= heldUntil && g.has(holdWrites):
 			release()

@@ -109,7 +109,7 @@ func (e *event) apply(s kv) (_ kv, ok bool) {
 		}
 		return s, ok
 	case acquire:
-		if at.delayed || at.session != "" && at.session != e.session {
+		if at.delayed || (at.session != "" && at.session != e.session) {
 			return s, false
 		}
 		if written.session, written.lockIndex = e.session, at.lockIndex; at.session == "" {

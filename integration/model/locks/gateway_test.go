@@ -111,10 +111,10 @@ func (o *operation) queryQuorum() found {
 func (o *operation) read() record.Record {
 	for tries := o.w.rng.IntN(3); ; tries-- {
 		f := o.queryQuorum()
-		if len(f.accepted) >= quorum || f.collected && (!f.pending || o.w.without == collectedStops) {
+		if len(f.accepted) >= quorum || (f.collected && (!f.pending || o.w.without == collectedStops)) {
 			return f.record
 		}
-		repairs := !f.pending || o.w.without == noRepairPast && !f.copied
+		repairs := !f.pending || (o.w.without == noRepairPast && !f.copied)
 		if repairs && o.store(request{op: opWriteBack, epoch: f.epoch, record: f.record}, f.accepted) {
 			return f.record
 		}
@@ -196,8 +196,8 @@ func (o *operation) replace(rec record.Record) {
 		if step(present) == nil {
 			return
 		}
-		if o.ceiling.IsZero() && o.w.without != refusedCeiling ||
-			present.Locked(o.wall()) && o.w.without != writeKeepsLock {
+		if (o.ceiling.IsZero() && o.w.without != refusedCeiling) ||
+			(present.Locked(o.wall()) && o.w.without != writeKeepsLock) {
 			break
 		}
 		if o.limit = o.ceiling; o.write(rec, true) {
@@ -260,8 +260,8 @@ func (o *operation) store(q request, accepted []int) bool {
 				overtaken, mayBeStored = true, true // the others are slow
 			}
 		}
-		overtaken = overtaken || q.op != opWrite && len(refused) > 0 ||
-			len(refused) > replicas-quorum && q.epoch == o.epoch
+		overtaken = overtaken || (q.op != opWrite && len(refused) > 0) ||
+			(len(refused) > replicas-quorum && q.epoch == o.epoch)
 	}
 	return q.op != opWriteBack && !q.restores && mayBeStored && o.lookUp(q)
 }
@@ -272,7 +272,7 @@ func (o *operation) lookUp(q request) bool {
 	o.intent, o.contended = intent{}, true
 	v := q.record.Version
 	chosen, _ := o.change(nothing, v)
-	if chosen.Known() == v && chosen.Deleted == q.record.Deleted || v.After(chosen.Known()) {
+	if (chosen.Known() == v && chosen.Deleted == q.record.Deleted) || v.After(chosen.Known()) {
 		return chosen.Known() == v
 	}
 	write := lineage.Write{Version: v, Plain: q.op == opWrite, AskedFirst: q.askedFirst,

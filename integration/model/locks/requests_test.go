@@ -240,7 +240,7 @@ func (c *client) contend(own int, session string) {
 			}
 		}
 		enter := func(held record.Record) *record.Record {
-			same := held.Known() == all[lockKey].Known() || !held.Exists() && !all[lockKey].Exists()
+			same := held.Known() == all[lockKey].Known() || (!held.Exists() && !all[lockKey].Exists())
 			return onlyIf(same, record.Record{Flags: holders})
 		}
 		if bits.OnesCount64(holders) <= w.limit && c.on(lockKey).changes(enter) {

@@ -52,14 +52,14 @@ func (m *mover) ownsMove() bool { return m.readTable().mover == m.id }
 func (m *mover) enter(s step) bool {
 	return m.changeTable(func(t table) (table, bool) {
 		return table{t.owner, t.turn, m.id, s},
-			t.mover == m.id || m.w.without == stepsAreConditional && t.owner != m.to
+			t.mover == m.id || (m.w.without == stepsAreConditional && t.owner != m.to)
 	}) == done
 }
 
 func (m *mover) switchOwner() bool {
 	return m.changeTable(func(t table) (table, bool) {
 		return table{owner: m.to, turn: t.turn + 1},
-			t.mover == m.id || m.w.without == switchIsConditional && t.owner != m.to
+			t.mover == m.id || (m.w.without == switchIsConditional && t.owner != m.to)
 	}) == done
 }
 
@@ -148,7 +148,7 @@ func (m *mover) copy(keys keySet) bool {
 	}
 	m.copies = len(differences)
 	complete := true
-	for len(differences) > 0 && (complete || w.without == noteAfterSuccess && m.to == ringkv) {
+	for len(differences) > 0 && (complete || (w.without == noteAfterSuccess && m.to == ringkv)) {
 		batch := differences[:1+w.rng.IntN(len(differences))]
 		differences = differences[len(batch):]
 		if m.to == ringkv {
@@ -193,7 +193,7 @@ func (m *mover) writeByBallot(d difference) bool {
 			return false
 		}
 		ballot, held := m.prepare(d.key)
-		skip := w.without == checkAfterPrepare || w.without == checkEachBallot && try > 0
+		skip := w.without == checkAfterPrepare || (w.without == checkEachBallot && try > 0)
 		if !skip && !m.ownsMove() {
 			m.accept(d.key, ballot, held) // as Coordinator.Change does if there is no change
 			return false
@@ -206,7 +206,7 @@ func (m *mover) writeByBallot(d difference) bool {
 
 // retries says whether a write for which that is safe is tried again.
 func (m *mover) retries(result outcome) bool {
-	return result == refused || result == unknown && m.w.rng.IntN(3) == 0
+	return result == refused || (result == unknown && m.w.rng.IntN(3) == 0)
 }
 
 // writeToConsul writes the batch in one fenced transaction. A value that is too large for that gets a

@@ -98,7 +98,7 @@ func (a *actor) sendJournaled(t table, keys keySet, send func(to store) outcome)
 // that of the write which a read shows, or 0 for a write.
 func (a *actor) confirmJournaled(routedBy table, holds rule, keys keySet, enteredFor, index int) (now table, ok bool) {
 	w := a.w
-	isLeftOut := w.without == entryAfterWrite && index == 0 || (w.without == entryAfterRead || w.together) && index != 0
+	isLeftOut := (w.without == entryAfterWrite && index == 0) || ((w.without == entryAfterRead || w.together) && index != 0)
 	for {
 		now, ok = a.confirm(routedBy, holds)
 		isOld := index != 0 && index <= w.firstIndex[now.mover]
@@ -206,8 +206,8 @@ func (a *actor) writeBoth(kind oracle.Kind, value string) {
 			// If a write was sent before the present move began, and has no entry, a list may show it although it is never
 			// copied, and the copy may have a part of it.
 			hasEntry := entry != nil && entry.mover == w.table.mover
-			isUnprotected := to != w.table.owner || w.hasJournal(w.table) && !hasEntry
-			w.hasUnprotectedWrite = w.hasUnprotectedWrite || isUnprotected && (w.without != entryBeforeWrite || routedBy != w.table.mover)
+			isUnprotected := to != w.table.owner || (w.hasJournal(w.table) && !hasEntry)
+			w.hasUnprotectedWrite = w.hasUnprotectedWrite || (isUnprotected && (w.without != entryBeforeWrite || routedBy != w.table.mover))
 			for key := range w.keys {
 				if r := &w.ringkv[key]; to == ringkv {
 					r.entry, r.version = w.newEntry(value), a.stamp(r.highest())

@@ -109,10 +109,10 @@ func (w *world) checkList(first, last *[keys]cell) {
 		var shown, lacking bool
 		for key := range keys {
 			if t.changed.has(key) {
-				shown = shown || first[key].ordered && first[key].known() == t.id &&
-					first[key].value == t.values[key]
+				shown = shown || (first[key].ordered && first[key].known() == t.id &&
+					first[key].value == t.values[key])
 				collected := last[key].version.IsZero() && !t.id.After(w.slots[w.slotOf[key]].watermark)
-				lacking = lacking || t.id.After(last[key].version) && !collected
+				lacking = lacking || (t.id.After(last[key].version) && !collected)
 			}
 		}
 		if shown && lacking {

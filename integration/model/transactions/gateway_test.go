@@ -19,7 +19,7 @@ type found struct {
 	granted   [3]bool // by replica
 }
 
-func (f *found) chosen() bool { return f.accepted >= quorum || f.collected && !f.intent }
+func (f *found) chosen() bool { return f.accepted >= quorum || (f.collected && !f.intent) }
 
 func (f *found) add(r *reply) {
 	f.answers++
@@ -52,13 +52,13 @@ func (c *client) round(q *request, f *found) {
 	var r reply
 	for _, to := range w.order() {
 		heard := f.answers < quorum
-		if f.granted[to] || !heard && q.op == opRead {
+		if f.granted[to] || (!heard && q.op == opRead) {
 			continue
 		}
 		if heard {
 			c.step()
 		}
-		if w.chance(w.losses) || !heard && w.oneIn(3) {
+		if w.chance(w.losses) || (!heard && w.oneIn(3)) {
 			switch f.doubtful = true; {
 			case q.op == opRead || w.oneIn(3):
 			case w.oneIn(2):
@@ -207,5 +207,5 @@ func (c *client) write(key int, v value, askedFirst bool) bool {
 	}
 	rec := cell{version: c.nextVersion(c.above[key]), value: v}
 	res := c.send(op, key, c.epochOf(key), rec)
-	return res == done || res == inDoubt && c.tookEffect(key, rec)
+	return res == done || (res == inDoubt && c.tookEffect(key, rec))
 }

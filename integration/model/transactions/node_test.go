@@ -156,7 +156,7 @@ func (w *world) serve(q *request, to int, r *reply) {
 func (w *world) answer(q *request, s *stored, state *slotState, r *reply) {
 	r.cell, r.collected = seen(s, state.watermark)
 	r.status, r.raw = granted, s
-	r.accepted = !s.ballot.After(r.version) || s.noted && !r.collected
+	r.accepted = !s.ballot.After(r.version) || (s.noted && !r.collected)
 	r.above = record.Later(r.version, record.Later(s.ballot, state.fence))
 	if q.op == opRead {
 		return
@@ -215,7 +215,7 @@ func (w *world) compare(register int) {
 
 func (s *slot) inSync() bool {
 	set := &s.replicas[1]
-	return s.epoch == 0 || set[0].inSync && set[1].inSync && set[2].inSync
+	return s.epoch == 0 || (set[0].inSync && set[1].inSync && set[2].inSync)
 }
 
 // move gives a slot its second replica set, or brings one replica of that in sync.

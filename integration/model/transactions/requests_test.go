@@ -333,11 +333,11 @@ func (c *client) list() {
 		again := false
 		for key, rec := range now {
 			old := before[key]
-			if rec.exists() && rec.ordered || old.exists() && old.ordered {
+			if (rec.exists() && rec.ordered) || (old.exists() && old.ordered) {
 				again = again || rec.known() != old.known() || rec.exists() != old.exists()
 			}
 			if !rec.exists() && rec.ordered && w.without != listTombstones {
-				again = again || old.exists() || pass == 1 && (!c.hasListed || w.without != listCached)
+				again = again || old.exists() || (pass == 1 && (!c.hasListed || w.without != listCached))
 			}
 			if pass == 1 || rec.value != old.value {
 				first[key] = rec

@@ -62,7 +62,7 @@ func (f *testFile) expectCached(off int64, want bool) {
 	f.t.Helper()
 	ranges := []Range{{Off: off, Into: make([]byte, 100)}}
 	f.ReadCached(ranges)
-	if r := ranges[0]; r.Filled != want || want && !bytes.Equal(r.Into, f.content[off:][:100]) {
+	if r := ranges[0]; r.Filled != want || (want && !bytes.Equal(r.Into, f.content[off:][:100])) {
 		f.t.Fatalf("ReadCached(%d) = %+v, want Filled = %v", off, r, want)
 	}
 }

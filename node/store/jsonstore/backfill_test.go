@@ -105,7 +105,7 @@ func TestCopiesTellThePast(t *testing.T) {
 				return !l.Until.IsZero() && !l.Until.After(since)
 			})
 			got := slices.DeleteFunc(told(t, s, since, made), func(l asof.Line) bool { return l.Key == "k" })
-			if len(got) != len(want) || len(got) == 0 && day < 7 {
+			if len(got) != len(want) || (len(got) == 0 && day < 7) {
 				t.Fatalf("on day %d, there are %d lines, want %d", day, len(got), len(want))
 			}
 			for i := range got {

@@ -118,7 +118,7 @@ func TestSurvivesPowerCutAfterAKill(t *testing.T) {
 	r := newRunner(d, small())
 	states := 0
 	d.Before(func(op faulty.Op) error {
-		if !op.Changes() || op.Kind == "write" && rng.IntN(4) > 0 {
+		if !op.Changes() || (op.Kind == "write" && rng.IntN(4) > 0) {
 			return nil
 		}
 		cuts := 1

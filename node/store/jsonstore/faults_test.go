@@ -85,8 +85,8 @@ func runWithRefusals(t *testing.T, fault *nth) bool {
 			if err == nil {
 				break
 			}
-			if !errors.Is(err, fault.err) || errors.Is(err, store.ErrFailed) &&
-				fault.err == syscall.ENOSPC || tries > 8 {
+			if !errors.Is(err, fault.err) || (errors.Is(err, store.ErrFailed) &&
+				fault.err == syscall.ENOSPC) || tries > 8 {
 				t.Fatalf("%s: step %d %q: %v", why, i, s.do, err)
 			}
 			if errors.Is(err, store.ErrFailed) { // a failed write could not be taken back
@@ -208,8 +208,8 @@ func TestReportsReadErrors(t *testing.T) {
 			}
 			for key, want := range r.acked.records {
 				got, ok, err := s.Get(key)
-				if err != nil && !errors.Is(err, syscall.EIO) || err == nil &&
-					(!ok || !sameRecord(got, want)) {
+				if (err != nil && !errors.Is(err, syscall.EIO)) || (err == nil &&
+					(!ok || !sameRecord(got, want))) {
 					t.Fatalf("read %d fails: Get(%q) = %v, %v, %v, want %v or %v", n, key, got, ok,
 						err, want, syscall.EIO)
 				}

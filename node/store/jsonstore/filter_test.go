@@ -23,7 +23,7 @@ func allLines(t *testing.T, s *Store, q asof.Query) (all []asof.Line, pages int)
 	t.Helper()
 	for {
 		lines, next, err := s.Past(t.Context(), q, func(int) store.Counts { return store.Counts{} })
-		if err != nil || next != nil && next.Compare(q.After) <= 0 {
+		if err != nil || (next != nil && next.Compare(q.After) <= 0) {
 			t.Fatalf("Past after %v goes on at %v: %v", q.After, next, err)
 		}
 		if all, pages = append(all, lines...), pages+1; next == nil {

@@ -219,7 +219,7 @@ func checkHonest(t *testing.T, s *Store, want content, why string) (corrupt int)
 	}
 	s.Read(keys, func(i int, got record.Record, err error) bool {
 		want := want.records[keys[i].Key]
-		if err == nil && !sameRecord(got, want) || err != nil && !errors.Is(err, store.ErrCorrupt) {
+		if (err == nil && !sameRecord(got, want)) || (err != nil && !errors.Is(err, store.ErrCorrupt)) {
 			t.Fatalf("%s: Read of %q = %v, %v, want %v", why, keys[i].Key, got, err, want)
 		}
 		return true

@@ -40,7 +40,7 @@ func TestALineOfAnotherVersionIsNoDamage(t *testing.T) {
 			lines := bytes.SplitAfter(whole.Bytes(name), []byte{'\n'})
 			for _, at := range []int{1, len(lines) / 2, len(lines) - 2} {
 				sealed := bytes.HasPrefix(lines[at], []byte(`{"sealed"`)) // may have further members
-				if at < 1 || sealed && c.of == `","crc"` || !bytes.Contains(lines[at], []byte(c.of)) {
+				if at < 1 || (sealed && c.of == `","crc"`) || !bytes.Contains(lines[at], []byte(c.of)) {
 					continue
 				}
 				changed := bytes.Replace(lines[at], []byte(c.of), []byte(c.instead), 1)

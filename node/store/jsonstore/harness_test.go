@@ -97,7 +97,7 @@ func (c content) differs(s *Store) string {
 			digests[hashring.SlotOf(key)] += store.Fingerprint(key, got.Version, got.Deleted)
 			continue
 		}
-		if err != nil || ok != exists || ok && !sameRecord(got, want) {
+		if err != nil || ok != exists || (ok && !sameRecord(got, want)) {
 			return fmt.Sprintf("Get(%q) = %v, %v, %v, want %v, %v", key, got, ok, err, want, exists)
 		}
 		if size := s.index.ValueSize(key); ok && size != len(got.Value) {

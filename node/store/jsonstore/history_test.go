@@ -99,7 +99,7 @@ func TestThePastStays(t *testing.T) {
 		r := newRunner(d, o)
 		written := map[string]string{} // what Past tells of it
 		d.Before(func(op faulty.Op) error {
-			if !op.Changes() || rng.IntN(2) > 0 || op.Kind == "write" && rng.IntN(2) > 0 {
+			if !op.Changes() || rng.IntN(2) > 0 || (op.Kind == "write" && rng.IntN(2) > 0) {
 				return nil
 			}
 			for _, keep := range []faulty.Keep{faulty.KeepNone, faulty.KeepTorn} {
@@ -119,7 +119,7 @@ func TestThePastStays(t *testing.T) {
 					t.Fatal(err)
 				}
 				for what, line := range written {
-					if !found[what] || line != "" && !told[line] {
+					if !found[what] || (line != "" && !told[line]) {
 						t.Fatalf("seed %d: a power cut before %s %s loses %s", seed, op.Kind,
 							op.Name, what)
 					}
@@ -244,7 +244,7 @@ func TestTimesOfFilesNeverGoBack(t *testing.T) {
 		made := s.active.made
 		overwrite(t, s, 60)
 		after := pastFiles(d)
-		if len(before) > 0 && after[len(after)-1] <= before[len(before)-1] ||
+		if (len(before) > 0 && after[len(after)-1] <= before[len(before)-1]) ||
 			!s.active.made.After(made) {
 			t.Fatalf("%q come after %q, and %v after %v", after, before, s.active.made, made)
 		}

@@ -84,7 +84,7 @@ func (s *Store) hasSpaceForIndex(bytes int64) bool {
 	}
 	free, size := s.space()
 	_, history := s.archive.Extent()
-	return size == 0 || !s.Full() && free >= bytes && free+history >= bytes+s.options.SegmentBytes
+	return size == 0 || (!s.Full() && free >= bytes && free+history >= bytes+s.options.SegmentBytes)
 }
 
 // writeVersionIndex writes the version index of one unindexed file, at speed bytes a second. It

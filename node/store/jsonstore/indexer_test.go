@@ -122,7 +122,7 @@ func TestALongCompactionWritesTheIndexesThatQueriesWant(t *testing.T) {
 		if err := s.compact(t.Context()); err != nil || len(unindexed) < 3 {
 			t.Fatalf("compaction took %d runs, and ended with %v", len(unindexed), err)
 		}
-		if want := c.isQueried && !c.isSpaceLow; want && slices.Max(unindexed[1:]) > 0 || !want && unindexed[1] == 0 {
+		if want := c.isQueried && !c.isSpaceLow; (want && slices.Max(unindexed[1:]) > 0) || (!want && unindexed[1] == 0) {
 			t.Errorf("%+v: so many files had no index during each run: %v", c, unindexed)
 		}
 	}
@@ -359,7 +359,7 @@ func TestTheIndexesOfSegmentsAreNoHistory(t *testing.T) {
 				t.Fatalf("with %d bytes, Compact doesn't end: %v", limit, err)
 			}
 			overwrite(t, s, 200)
-			if got := bytesOfPast(d); got > limit || limit > 10<<10 && got == 0 || len(s.unindexed()) > 0 {
+			if got := bytesOfPast(d); got > limit || (limit > 10<<10 && got == 0) || len(s.unindexed()) > 0 {
 				t.Errorf("values of %d bytes: history takes %d of %d bytes, and %d files have no index",
 					size, got, limit, len(s.unindexed()))
 			}

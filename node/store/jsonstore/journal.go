@@ -115,7 +115,7 @@ func journalMatches(entries []journalEntry, keys []string, from uint64, limit in
 		hashes[hash], maybe[hash%uint32(len(maybe))] = true, true
 	}
 	for i, e := range entries {
-		if keys == nil && e.hlc >= from || maybe[e.hash%uint32(len(maybe))] && hashes[e.hash] {
+		if (keys == nil && e.hlc >= from) || (maybe[e.hash%uint32(len(maybe))] && hashes[e.hash]) {
 			if found = append(found, i); len(found) > limit {
 				break
 			}
@@ -133,7 +133,7 @@ func (m *memIndex) searchJournal(ctx context.Context, s *Store, src source,
 	defer m.mu.Unlock()
 	j := &src.seg.journal
 	keys, narrow := c.Narrow()
-	if m.indexed >= src.size || !narrow || s.options.History == 0 || !src.active && j.isEmpty() {
+	if m.indexed >= src.size || !narrow || s.options.History == 0 || (!src.active && j.isEmpty()) {
 		return false, nil
 	}
 	entries, end, err := j.complete(ctx, s, src)

@@ -56,7 +56,7 @@ func TestCrashesKeepTheManifestRight(t *testing.T) {
 		next := d
 		s := mustOpen(t, d, o)
 		d.Before(func(op faulty.Op) error {
-			if !op.Changes() || op.Kind == "write" && rng.IntN(9) > 0 {
+			if !op.Changes() || (op.Kind == "write" && rng.IntN(9) > 0) {
 				return nil
 			}
 			cuts++

@@ -47,7 +47,7 @@ func TestPastReadsNeighborsTogether(t *testing.T) {
 			t.Fatalf("%s: %d lines, %v", when, len(lines), err)
 		}
 		for i, l := range lines {
-			if l.Damaged != (i == wantDamaged) || !l.Damaged && !bytes.Equal(l.Value, valueOf(i)) {
+			if l.Damaged != (i == wantDamaged) || (!l.Damaged && !bytes.Equal(l.Value, valueOf(i))) {
 				t.Fatalf("%s: %s has %.20q, damaged: %v", when, l.Key, l.Value, l.Damaged)
 			}
 		}

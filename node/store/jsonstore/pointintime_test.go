@@ -271,7 +271,7 @@ func (h *historian) verify() (asked, wrong int) {
 			if h.time(from).Before(since) || from < held.from || held.until > 0 {
 				continue // only a replica speaks, and not for the time before
 			}
-			if q.Key != "" && q.Key != key || !strings.HasPrefix(key, q.Prefix) {
+			if (q.Key != "" && q.Key != key) || !strings.HasPrefix(key, q.Prefix) {
 				events = nil
 			}
 			asked++
@@ -327,7 +327,7 @@ func (h *historian) read(q asof.Query) map[string][]event {
 	}
 	for {
 		lines, next, err := h.store.Past(h.t.Context(), q, counts)
-		if err != nil || len(lines) > q.Most || len(lines) == 0 && next != nil {
+		if err != nil || len(lines) > q.Most || (len(lines) == 0 && next != nil) {
 			h.t.Fatalf("Past(%+v) = %d lines, %v, %v", q, len(lines), next, err)
 		}
 		for _, l := range lines {

@@ -56,7 +56,7 @@ func TestEachLineIsReadOnce(t *testing.T) {
 		readSegmentLines(f, slices.Clone(lines), func(place int, text []byte, err error) bool {
 			l := lines[place]
 			isBad := int64(l.off) <= f.badByte && f.badByte < l.end()
-			if isBad != (err != nil) || !isBad && !bytes.Equal(text, content[l.off:l.end()]) {
+			if isBad != (err != nil) || (!isBad && !bytes.Equal(text, content[l.off:l.end()])) {
 				t.Fatalf("seed %d: %+v has other bytes, or the error %v, with a fault at %d", seed, l, err, f.badByte)
 			}
 			calls[place]++

@@ -70,7 +70,7 @@ func (s *Store) scrubSlotLines(slot int) {
 		}
 		l, err := s.readLine(at)
 		seg := s.segments.get(at.Seg)
-		if l.OK || l.Kind == jsonl.KindForeign || seg == nil || err != nil && !isDamage(err) {
+		if l.OK || l.Kind == jsonl.KindForeign || seg == nil || (err != nil && !isDamage(err)) {
 			continue
 		}
 		s.log.Warn("the state of a slot is damaged on disk and is written again",

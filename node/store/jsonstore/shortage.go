@@ -175,7 +175,7 @@ func (s *Store) keyBeingThinned() *heavyKey {
 func (s *Store) HistoryShortage() asof.Shortage {
 	since, _ := s.archive.Extent()
 	key, isShort := s.keyBeingThinned(), s.historyIsShort()
-	if since.IsZero() || !isShort && key == nil {
+	if since.IsZero() || (!isShort && key == nil) {
 		return asof.Shortage{}
 	}
 	limit := s.historyLimit()

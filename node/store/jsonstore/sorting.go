@@ -93,7 +93,7 @@ func gainsBySorting(seg *segment) bool {
 // maySort reports whether the copy of a segment takes no room from writes or from history.
 func (s *Store) maySort(seg *segment) bool {
 	free, size := s.space()
-	hasRoom := size == 0 || free >= 2*seg.size.Load() && !s.nearlyFull()
+	hasRoom := size == 0 || (free >= 2*seg.size.Load() && !s.nearlyFull())
 	// A wrong clock would date the retained file, and with it the beginning of history.
 	clockInDoubt := s.options.History > 0 && s.options.ClockInDoubt()
 	return hasRoom && !clockInDoubt && !s.index.Memory.Exceeded() && !s.options.inMemory

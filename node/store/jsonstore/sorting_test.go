@@ -61,7 +61,7 @@ func (q *quietStore) scanScattered(query asof.Query) (values int, read int64) {
 			q.t.Fatalf("%d lines after %d, %v", len(lines), i, err)
 		}
 		for _, l := range lines {
-			if l.Key != scatteredKey(i) || !l.OmitsValue() && string(l.Value) != scatteredValue(i) {
+			if l.Key != scatteredKey(i) || (!l.OmitsValue() && string(l.Value) != scatteredValue(i)) {
 				q.t.Fatalf("line %d has %s = %.20q", i, l.Key, l.Value)
 			}
 			values += min(len(l.Value), 1)

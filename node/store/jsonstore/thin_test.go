@@ -54,7 +54,7 @@ func checkHistory(t *testing.T, s *Store, written []record.Record, why string) (
 		isWhole := !l.Damaged && !l.Dropped && bytes.Equal(l.Value, r.Value)
 		isDropped := l.Dropped && l.Damaged && l.Value == nil && r.Key == busyKey
 		if !ok || l.Size != len(r.Value) || l.Deleted != r.Deleted || (l.Lock == nil) != (r.Lock == nil) ||
-			!isWhole && !isDropped {
+			(!isWhole && !isDropped) {
 			l.Value = l.Value[:min(len(l.Value), 20)]
 			t.Fatalf("%s: %s at %v, with %d bytes, is in history as %+v", why, r.Key, r.Version, len(r.Value), l)
 		}
@@ -257,7 +257,7 @@ func TestABackfillKeepsDroppedValuesAndCanBeThinned(t *testing.T) {
 		log := wholeLog(t, b.Store, store.Counts{Copied: made})
 		for _, want := range lines {
 			l := log[asof.Place{Key: busyKey, Version: want.Version}]
-			if l.Size != beatSize || l.Damaged != l.Dropped || !l.Dropped && len(l.Value) != beatSize {
+			if l.Size != beatSize || l.Damaged != l.Dropped || (!l.Dropped && len(l.Value) != beatSize) {
 				t.Fatalf("the line of %v has the size %d, and is damaged: %t", want.Version, l.Size, l.Damaged)
 			}
 			if l.Dropped {
@@ -309,7 +309,7 @@ func TestABackfillOfABusyKeyLeavesRoomForOtherKeys(t *testing.T) {
 	log := wholeLog(t, b.Store, store.Counts{Copied: made})
 	for _, r := range written {
 		l := log[asof.Place{Key: r.Key, Version: r.Version}]
-		if l.Size != len(r.Value) || !bytes.Equal(l.Value, r.Value) && (!l.Dropped || r.Key != busyKey) {
+		if l.Size != len(r.Value) || (!bytes.Equal(l.Value, r.Value) && (!l.Dropped || r.Key != busyKey)) {
 			t.Fatalf("%s at %v has the size %d, and is dropped: %t", r.Key, r.Version, l.Size, l.Dropped)
 		}
 	}

@@ -123,7 +123,7 @@ func (f *forgetful) wantLine(text string, want bool) {
 
 func (f *forgetful) wantDead(key string) {
 	f.Helper()
-	if r, ok, err := f.store.Get(key); err != nil || ok && !r.Deleted {
+	if r, ok, err := f.store.Get(key); err != nil || (ok && !r.Deleted) {
 		f.Fatalf("Get(%q) = %v, %v, %v, want none, or a tombstone", key, r, ok, err)
 	}
 }

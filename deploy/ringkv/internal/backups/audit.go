@@ -29,7 +29,7 @@ type LogQuery struct {
 
 func (q LogQuery) selects(key string) bool {
 	isFolder := q.Name == "" || q.Name[len(q.Name)-1] == '/'
-	return key == q.Name || isFolder && Folders{q.Name}.Contain(key)
+	return key == q.Name || (isFolder && Folders{q.Name}.Contain(key))
 }
 
 // overlaps reports whether the query asks for a time after from, up to to.
@@ -150,7 +150,7 @@ func (c *chain) collectLog(ctx context.Context, q LogQuery, sorter *output.Sorte
 // addToLog adds the lines of a file that a query selects.
 func addToLog(ctx context.Context, l *link, nextSince time.Time, q LogQuery, sorter *output.Sorter) error {
 	return l.each(ctx, nextSince, func(change loggedChange, line []byte) error {
-		if !q.selects(change.Key) || !q.Until.IsZero() && change.Version.After(q.Until) {
+		if !q.selects(change.Key) || (!q.Until.IsZero() && change.Version.After(q.Until)) {
 			return nil
 		}
 		if change.Unsettled {
@@ -228,7 +228,7 @@ func eachOnce(sorter *output.Sorter, since record.Version, do func(line []byte) 
 		}
 		if c.Key != best.Key || c.Version != best.Version {
 			err = end()
-		} else if isBetter := best.Initial && !c.Initial || best.lacksValue() && !c.lacksValue(); !isBetter {
+		} else if isBetter := (best.Initial && !c.Initial) || (best.lacksValue() && !c.lacksValue()); !isBetter {
 			return nil
 		}
 		best, bestLine = c, bytes.Clone(line)

@@ -100,7 +100,7 @@ func (r *Reader) Next() (Entry, error) {
 			return Entry{}, err
 		}
 		key := max(base.Key, o.Key)
-		if key == "" || key > r.prefix && !strings.HasPrefix(key, r.prefix) {
+		if key == "" || (key > r.prefix && !strings.HasPrefix(key, r.prefix)) {
 			return Entry{}, io.EOF
 		}
 		if e := r.copy.resolve(base, o); e.Key != "" && key >= r.prefix {
@@ -124,10 +124,10 @@ func (r *Reader) nextPair() (base record.Record, o override, err error) {
 		}
 	}
 	baseKey, overrideKey := r.base.Key, r.override.Key
-	if overrideKey == "" || baseKey != "" && baseKey <= overrideKey {
+	if overrideKey == "" || (baseKey != "" && baseKey <= overrideKey) {
 		base, r.base = r.base, record.Record{}
 	}
-	if baseKey == "" || overrideKey != "" && overrideKey <= baseKey {
+	if baseKey == "" || (overrideKey != "" && overrideKey <= baseKey) {
 		o, r.override = r.override, override{}
 	}
 	return base, o, nil

@@ -23,7 +23,7 @@ const (
 
 // isLarger compares two backups by their keys, or by their bytes if those of b can't be counted.
 func (inv *inventory) isLarger(ctx context.Context, b, than *backup) bool {
-	return b.keys > inv.keysOf(ctx, than) || b.keys == 0 && b.size > than.size
+	return b.keys > inv.keysOf(ctx, than) || (b.keys == 0 && b.size > than.size)
 }
 
 // isMuchLarger reports whether b has more than twice the bytes of each of some backups, or twice their keys.
@@ -32,7 +32,7 @@ func (inv *inventory) isMuchLarger(ctx context.Context, b *backup, than ...*back
 	for _, other := range than {
 		size, keys = max(size, other.size), max(keys, inv.keysOf(ctx, other))
 	}
-	return b.size > 2*size || keys > 0 && inv.keysOf(ctx, b) > 2*keys
+	return b.size > 2*size || (keys > 0 && inv.keysOf(ctx, b) > 2*keys)
 }
 
 // larger returns the lastGood of the earlier backups that are much larger than one, then of those that are much larger

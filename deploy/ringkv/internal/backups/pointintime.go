@@ -299,7 +299,7 @@ func (c *Copy) collect(ctx context.Context, l *link, nextSince time.Time, prefix
 	}
 	var previous record.Version
 	err := l.each(ctx, nextSince, func(change loggedChange, _ []byte) error {
-		if !strings.HasPrefix(change.Key, prefix) || change.Unsettled && change.Version.After(c.at) {
+		if !strings.HasPrefix(change.Key, prefix) || (change.Unsettled && change.Version.After(c.at)) {
 			return nil
 		} else if change.Unsettled {
 			return add(override{Key: change.Key, Change: &change})
@@ -364,7 +364,7 @@ func (c *Copy) reduce(sorter *output.Sorter, selection LogQuery) error {
 		sum.IsSaved = sum.IsSaved || o.IsSaved
 		switch found := o.Change; {
 		case found.Version.After(c.at) && !o.IsSaved:
-			if next == nil || next.known().After(found.known()) || next.known() == found.known() && !found.Initial {
+			if next == nil || next.known().After(found.known()) || (next.known() == found.known() && !found.Initial) {
 				next = found
 			}
 		case sum.Change == nil, sum.Change.lacksValue() && !found.lacksValue() && sum.Change.known() == found.known():

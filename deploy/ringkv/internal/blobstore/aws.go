@@ -70,7 +70,7 @@ func readAWS() (awsSettings, error) {
 		return s, env.err
 	}
 	u, err := url.Parse(cmp.Or(address, "https://s3.amazonaws.com"))
-	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || strings.Trim(u.Path, "/") != "" ||
+	if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" || strings.Trim(u.Path, "/") != "" ||
 		u.User != nil {
 		return s, fmt.Errorf("%s: want https://HOST or http://HOST:PORT, without a path", s.endpointVariable)
 	}

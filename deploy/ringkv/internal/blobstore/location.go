@@ -98,7 +98,7 @@ func isRemote(location string) bool {
 	if (first == "s3" || first == "gcs") && rest != "" && !isDir(first) {
 		return true
 	}
-	return strings.Contains(first, ":") && !timeOfDay.MatchString(first) || isServiceAddress(location)
+	return (strings.Contains(first, ":") && !timeOfDay.MatchString(first)) || isServiceAddress(location)
 }
 
 func isDir(path string) bool {
@@ -175,7 +175,7 @@ func splitBucket(path string) (name, prefix string, err error) {
 	name, prefix, _ = strings.Cut(strings.TrimRight(path, "/")+"/", "/")
 	const ifMeant = ". If you mean a folder of that name, write s3://BUCKET/./FOLDER"
 	switch literal, meant := strings.CutPrefix(prefix, "./"); {
-	case strings.Contains(name, "@") || strings.Contains(name, ":") && strings.Contains(prefix, "@"):
+	case strings.Contains(name, "@") || (strings.Contains(name, ":") && strings.Contains(prefix, "@")):
 		err = errors.New("s3://BUCKET/FOLDER takes no credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
 	case hostPort.MatchString(name):
 		err = errors.New("s3://BUCKET/FOLDER takes no host: name the service's address in AWS_ENDPOINT_URL")

@@ -86,7 +86,7 @@ func TestWhatGitHasLeftOutOrReplaced(t *testing.T) {
 			shell(t, clone, "git clone '"+origin+"/top' .; "+tt.script)
 			dir := filepath.Join(clone, "config")
 			got, refused := plan(t, dir, keys, true), !strings.HasSuffix(tt.want, "spared 0")
-			if !refused && got != tt.want || refused && !strings.Contains(got, tt.want) {
+			if (!refused && got != tt.want) || (refused && !strings.Contains(got, tt.want)) {
 				t.Errorf("%s, want %s", got, tt.want)
 			}
 			if got := planIn(t, dir, keys, Scope{Delete: true, AsIs: true}); !strings.HasSuffix(got, "spared 0") {

@@ -103,7 +103,7 @@ func TestIgnoredFilesAreNotPublished(t *testing.T) {
 				keys[tt.key] = "1"
 			}
 			got := plan(t, top+"/config", keys, true)
-			if !strings.Contains(got, tt.want) || !strings.HasPrefix(tt.want, published) && strings.Contains(got, `="s"`) {
+			if !strings.Contains(got, tt.want) || (!strings.HasPrefix(tt.want, published) && strings.Contains(got, `="s"`)) {
 				t.Errorf("%s, want %s", got, tt.want)
 			}
 			if got := planIn(t, top+"/config", keys, Scope{AsIs: true}); !strings.Contains(got, `="s"`) {

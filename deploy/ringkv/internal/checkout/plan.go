@@ -84,7 +84,7 @@ func (c *Checkout) CheckOverlap(in Scope) error {
 	keys, newFiles := c.matches+c.deletions, len(c.files)
 	keepsLittle := 10*c.matches < keys
 	replacesMost := c.matches < c.deletions && c.matches <= newFiles
-	if in.AsIs || c.deletions <= maxReplacedKeys || !keepsLittle && !replacesMost {
+	if in.AsIs || c.deletions <= maxReplacedKeys || (!keepsLittle && !replacesMost) {
 		return nil
 	}
 	return fmt.Errorf("%d of %d keys in %q have no file in %q, and would be deleted: is it the right directory, at the "+
@@ -158,7 +158,7 @@ func (d *difference) note(s Step, in Scope) {
 	}
 	d.newBytes += int64(len(s.Key)) + s.file.size
 	d.oldBytes += int64(len(s.Now.Value))
-	if in.KeyByKey || d.count <= changeset.MaxKeys && d.oldBytes <= record.MaxReplacedBytes {
+	if in.KeyByKey || (d.count <= changeset.MaxKeys && d.oldBytes <= record.MaxReplacedBytes) {
 		d.steps = append(d.steps, s)
 	}
 }

@@ -40,5 +40,5 @@ func (c *Client) SendBatch(ctx context.Context, s OneStep) (results []changeset.
 	}
 	// A proxy that drops the parameter turns each batch into a transaction, and those would fill the history.
 	wasIgnored := err == nil && len(response.Keys) == 0
-	return results, wasIgnored || failed && slices.Contains(batchRefusals, f.Status)
+	return results, wasIgnored || (failed && slices.Contains(batchRefusals, f.Status))
 }

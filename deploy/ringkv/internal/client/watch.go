@@ -36,7 +36,7 @@ func (c *Client) Watch(ctx context.Context, name string, do func(batch []WatchLi
 			f.Transient, f.Detail = true, api.HTTPTokenFileEnvName+" has a new token"
 		}
 		// A proxy answers with 502 to 504 while its gateway restarts.
-		retry := f.Transient || f.Status >= http.StatusBadGateway && f.Status <= http.StatusGatewayTimeout
+		retry := f.Transient || (f.Status >= http.StatusBadGateway && f.Status <= http.StatusGatewayTimeout)
 		if retry && f.Detail != reported {
 			reported = f.Detail
 			c.Console.Hint("reconnecting: %s", output.Line(reported))

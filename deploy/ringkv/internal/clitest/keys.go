@@ -50,7 +50,7 @@ func (kv gatewayKeys) Store(key, value string) {
 func (kv gatewayKeys) Expect(key, want string) {
 	kv.c.T.Helper()
 	pair, _, err := kv.Get(key, nil)
-	if err != nil || (pair == nil) != (want == "") || pair != nil && string(pair.Value) != want {
+	if err != nil || (pair == nil) != (want == "") || (pair != nil && string(pair.Value) != want) {
 		kv.c.T.Errorf("%s is %.200s (%v), want %.50q", key, fmt.Sprint(pair), err, want)
 	}
 }

@@ -166,7 +166,7 @@ func (r Region) Store(keys inprocess.Keys) {
 func commonFolder(keys inprocess.Keys) (folder string) {
 	for key := range keys {
 		top := key[:strings.Index(key, "/")+1]
-		if top == "" || folder != "" && top != folder {
+		if top == "" || (folder != "" && top != folder) {
 			return ""
 		}
 		folder = top

@@ -143,7 +143,7 @@ func (m *matcher) search(i, xEnd, j, yEnd int) {
 	for _, d := range lcs.DiffRunes(m.x[i:xEnd], m.y[j:yEnd]) {
 		matchUpTo(x0 + d.Start)
 		switch removed, added := d.End-d.Start, d.ReplEnd-d.ReplStart; {
-		case removed == 0 || added == 0 || removed+added == size && size < searchDepth:
+		case removed == 0 || added == 0 || (removed+added == size && size < searchDepth):
 		case removed+added == size || m.work > maxWork:
 			m.gaveUp = true
 		case removed+added > 2:

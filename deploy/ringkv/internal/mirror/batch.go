@@ -115,8 +115,8 @@ func (r *run) addPage(ctx context.Context, b *batch, p *part) error {
 func (l *listing) note(now entry, isCommon, isYoung bool, soon int64) {
 	l.hasCommonKey = l.hasCommonKey || isCommon
 	lasts := !now.hasTTL() || now.expires > soon
-	l.hasLastingOld = l.hasLastingOld || lasts && !isYoung
-	l.hasLastingYoung = l.hasLastingYoung || lasts && isYoung
+	l.hasLastingOld = l.hasLastingOld || (lasts && !isYoung)
+	l.hasLastingYoung = l.hasLastingYoung || (lasts && isYoung)
 }
 
 func (l *listing) hasLastingKey() bool { return l.hasLastingOld || l.hasLastingYoung }

@@ -113,7 +113,7 @@ func (r *run) compareBatch(ctx context.Context, p *part) error {
 	if err := r.keepBookmark(ctx, p.bookmark); err != nil {
 		return err
 	}
-	if len(c.lap.differing) == 0 || !c.lap.hasEnded && time.Now().Before(c.lap.repairBy) {
+	if len(c.lap.differing) == 0 || (!c.lap.hasEnded && time.Now().Before(c.lap.repairBy)) {
 		return nil
 	}
 	if time.Now().Before(c.nextRepair) {
@@ -159,7 +159,7 @@ func (r *run) compareRange(ctx context.Context, digest checkpoint.Digest, read t
 	if err := r.step(ctx, nil, r.at); err != nil {
 		return err
 	}
-	c.stored, c.isSettled = time.Now(), c.isSettled || l.isWhole && l.hasEnded
+	c.stored, c.isSettled = time.Now(), c.isSettled || (l.isWhole && l.hasEnded)
 	return nil
 }
 

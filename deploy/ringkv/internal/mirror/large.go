@@ -93,7 +93,7 @@ func (r *run) needsSurvey(b *batch, chunk *effect) bool {
 	case b.listing.looksWiped() && b.listing.hasLastingKey():
 		return true // then keys with a TTL and young ones count, too
 	}
-	return r.at.DeletionRefused || r.Replace == nil && chunk.old.lost > 0 && r.losesNotably(chunk)
+	return r.at.DeletionRefused || (r.Replace == nil && chunk.old.lost > 0 && r.losesNotably(chunk))
 }
 
 func (r *run) losesNotably(chunk *effect) bool {
@@ -173,7 +173,7 @@ func (r *run) showProgress(ctx context.Context, b *batch, p *part) {
 		phase, done := output.Phase{Name: "catching up with " + Name(r.From)}, 0
 		switch {
 		case p.page == nil:
-		case r.isFirstCopy() && (r.at.Cluster != "" || r.approved != nil || r.Replace == nil && r.at.Keys == 0):
+		case r.isFirstCopy() && (r.at.Cluster != "" || r.approved != nil || (r.Replace == nil && r.at.Keys == 0)):
 			phase = output.Phase{Name: "copying " + Name(r.From), Total: r.size.keys}
 			if p.page.after != "" {
 				done = r.at.Keys + len(b.changes)

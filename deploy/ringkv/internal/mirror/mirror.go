@@ -128,7 +128,7 @@ func Run(ctx context.Context, o Options) error {
 		if !errors.Is(err, errRepair) {
 			r.abandonRepair()
 		}
-		hasAdvanced := r.steps > stepsBefore && !r.comparison.isStuck() || r.batch != nil && r.parts > partsBefore
+		hasAdvanced := (r.steps > stepsBefore && !r.comparison.isStuck()) || (r.batch != nil && r.parts > partsBefore)
 		if hasAdvanced {
 			failures, lastStep = 0, time.Now()
 			backoff.Reset()

@@ -93,7 +93,7 @@ func FuzzAddLine(f *testing.F) {
 				t.Errorf("%q ends a part without a cluster or a cursor", line)
 			}
 			for key := range p.changes {
-				if !strings.HasPrefix(key, "to/") || strings.HasPrefix(key, "to/private/") || p.page != nil && !p.page.has(key) {
+				if !strings.HasPrefix(key, "to/") || strings.HasPrefix(key, "to/private/") || (p.page != nil && !p.page.has(key)) {
 					t.Errorf("%q changes %q", lines, key)
 				}
 			}

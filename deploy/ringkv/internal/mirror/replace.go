@@ -50,7 +50,7 @@ type consent struct {
 
 func (c *consent) covers(key string, version record.Version) bool {
 	_, isListed := slices.BinarySearch(c.hashes, xxhash.Sum64String(key))
-	return isListed || !c.firstStep.IsZero() && !c.firstStep.After(version)
+	return isListed || (!c.firstStep.IsZero() && !c.firstStep.After(version))
 }
 
 // isUnconfirmedLoss reports whether a change would destroy a key that the target had before the mirror, and that the user

@@ -185,7 +185,7 @@ func (s *splitter) beginPage(after string, isResent bool) (err error) {
 		return errOutOfOrder
 	}
 	s.lastKey, err = s.boundInTarget(after)
-	s.part.page, s.hasReset = &keyRange{after: s.lastKey}, s.hasReset || after == "" && !isResent
+	s.part.page, s.hasReset = &keyRange{after: s.lastKey}, s.hasReset || (after == "" && !isResent)
 	s.part.isResent = isResent
 	return err
 }

@@ -61,7 +61,7 @@ func (r *run) readCheckpoint(ctx context.Context) (own checkpoint.Checkpoint, _ 
 
 // startsOver reports whether the mirror begins without regard to the folder's checkpoint.
 func (r *run) startsOver(own checkpoint.Checkpoint) bool {
-	return own.Version.IsZero() || r.Replace != nil && r.steps == 0
+	return own.Version.IsZero() || (r.Replace != nil && r.steps == 0)
 }
 
 // load reads the target, and returns an error unless that is as the last step of any mirror has left it.

@@ -59,7 +59,7 @@ func ForTerminal(text []byte) []byte {
 	safe := make([]byte, 0, len(text)+1)
 	for len(text) > 0 {
 		r, size := utf8.DecodeRune(text)
-		if r == utf8.RuneError && size == 1 || IsInvisible(r) && r != '\n' && r != '\t' {
+		if (r == utf8.RuneError && size == 1) || (IsInvisible(r) && r != '\n' && r != '\t') {
 			quoted := strconv.Quote(string(text[:size]))
 			safe = append(safe, quoted[1:len(quoted)-1]...)
 		} else {

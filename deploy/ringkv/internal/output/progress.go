@@ -113,7 +113,7 @@ func (c *Console) isStderr(out io.Writer) bool {
 	ours, _ := file.Stat() // SameFile is false after an error
 	stderr, _ := fileOf(c.Err)
 	theirs, _ := stderr.Stat()
-	return os.SameFile(ours, theirs) || IsTerminal(file) && IsTerminal(stderr)
+	return os.SameFile(ours, theirs) || (IsTerminal(file) && IsTerminal(stderr))
 }
 
 // fileOf returns the file that out writes to, also if out is a Report.

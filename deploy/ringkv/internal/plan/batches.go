@@ -62,7 +62,7 @@ func (p *Plan) inBatches(steps iter.Seq2[*Step, error]) iter.Seq2[[]*Step, error
 				}
 				continue
 			}
-			isFull := len(batch) == changeset.MaxBatchKeys || len(batch) > 0 && size+more > maxBytes
+			isFull := len(batch) == changeset.MaxBatchKeys || (len(batch) > 0 && size+more > maxBytes)
 			if isFull {
 				if !yield(batch, nil) {
 					return

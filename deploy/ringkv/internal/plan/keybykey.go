@@ -40,7 +40,7 @@ func (s *Step) weight() int64 {
 func (p *Plan) stepsOfPhase(deferred bool) iter.Seq2[*Step, error] {
 	return func(yield func(*Step, error) bool) {
 		for s, err := range p.steps.All() {
-			isWanted := err != nil || s.Deferred == deferred && s.isTodo()
+			isWanted := err != nil || (s.Deferred == deferred && s.isTodo())
 			if isWanted && !yield(s, err) {
 				return
 			}

@@ -57,7 +57,7 @@ func (p *Plan) checkRivals() error {
 			if err != nil {
 				return err
 			}
-			ends = ends || isPlanned(s.Change) && !s.Skip && !s.Spared
+			ends = ends || (isPlanned(s.Change) && !s.Skip && !s.Spared)
 		}
 		if !ends {
 			return fmt.Errorf("the keys won't stay as they are, since a change of %s is rolling out. Roll it back with "+

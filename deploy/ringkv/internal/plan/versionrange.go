@@ -88,7 +88,7 @@ func (r *VersionRange) extend(v record.Version, isDelete bool) {
 			r.writers = append(r.writers, v.Writer)
 		}
 	}
-	r.namesRun = r.namesRun || v != r.First && (v.Writer != r.First.Writer || len(r.writers) > 0)
+	r.namesRun = r.namesRun || (v != r.First && (v.Writer != r.First.Writer || len(r.writers) > 0))
 	if r.First.After(v) {
 		r.First = v
 	}
@@ -97,7 +97,7 @@ func (r *VersionRange) extend(v record.Version, isDelete bool) {
 
 // expectMore makes the range have the run's writes whose outcome is unknown. They may come after Last, or through
 // another gateway.
-func (r *VersionRange) expectMore() { r.namesRun = r.namesRun || r.run != 0 && len(r.writers) == 0 }
+func (r *VersionRange) expectMore() { r.namesRun = r.namesRun || (r.run != 0 && len(r.writers) == 0) }
 
 // String returns the text that Parse takes.
 func (r *VersionRange) String() string {

@@ -25,7 +25,7 @@ type Check struct {
 
 // IsAwaited reports whether a wave waits for the next run of the check.
 func (c Check) IsAwaited() bool {
-	return c.Interval <= slowestOfNode || c.OfService && c.Interval <= slowestOfService
+	return c.Interval <= slowestOfNode || (c.OfService && c.Interval <= slowestOfService)
 }
 
 // Checks are those of one machine: of its node, and of its instances of the service. It has none if the service or the

@@ -77,7 +77,7 @@ func assess(r Rules, m machine, p phase, s Sight, elapsed time.Duration) machine
 	if m.read = m.read.Union(s.Read); !m.passing {
 		m.read = s.Read // without the keys from before the change
 	}
-	m.passing = failure == "" && (p == held || p == reached && !s.Silent)
+	m.passing = failure == "" && (p == held || (p == reached && !s.Silent))
 	switch {
 	case max(m.failedFor, m.silentFor) >= r.Grace:
 		m.verdict, m.why = lost, m.name+explain(m.name, p, failure, s.Owed)

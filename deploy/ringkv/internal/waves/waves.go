@@ -34,7 +34,7 @@ func (s *Sizes) Set(text string) error {
 func (s *Sizes) of(wave, machines int) int {
 	text, isPercent := strings.CutSuffix(strings.TrimSpace((*s)[min(wave, len(*s)-1)]), "%")
 	switch n, err := strconv.Atoi(text); {
-	case err != nil || n < 0 || isPercent && n > 100:
+	case err != nil || n < 0 || (isPercent && n > 100):
 		return 0
 	case isPercent:
 		return (n*machines + 99) / 100

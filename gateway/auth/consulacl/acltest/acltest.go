@@ -34,7 +34,7 @@ func RefusesStrangers(t *testing.T, addr string, open ...string) {
 			body = `[{"KV":{"Verb":"set","Key":"a"}}]`
 		}
 		path := route
-		if route == "/apply" || route == "/mirrors" && method == http.MethodPost {
+		if route == "/apply" || (route == "/mirrors" && method == http.MethodPost) {
 			path, body = route+"/", `{"keys":[{"key":"a","value":""}]}`
 		}
 		status, text := send(t, addr, method, path, body)

@@ -269,7 +269,7 @@ func (t *tally) reads(identity string, slot int) bool {
 
 // refuses reports whether the node won't promise the slot's replica set: see placement.View.Check.
 func (a *Answer) refuses(slot int, set *placement.ReplicaSet) bool {
-	if h, ok := a.hold(slot, set); a.Same || a.Condition == nil || ok && h.Promised > 0 && h.Promised >= set.Epoch {
+	if h, ok := a.hold(slot, set); a.Same || a.Condition == nil || (ok && h.Promised > 0 && h.Promised >= set.Epoch) {
 		return false
 	}
 	return slices.ContainsFunc(set.Nodes, func(identity string) bool { return !slices.Contains(a.Condition.Known, identity) })
@@ -307,5 +307,5 @@ func (s *Survey) handoffBlocked(slot int, base uint64, held bool, answers func(i
 			missing = append(missing, silent...)
 		}
 	}
-	return len(missing) > 0 || !held && !givenUp, missing
+	return len(missing) > 0 || (!held && !givenUp), missing
 }

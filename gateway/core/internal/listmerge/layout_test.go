@@ -56,7 +56,7 @@ func compareWithEachSlot(t *testing.T, s *Survey, slots []int) {
 				base, whole = max(base, h.Since), true
 			}
 		}
-		if got, ok := s.Base(slot, set); ok != (whole && !behind) || ok && got != base || s.IsBehind(slot) != behind {
+		if got, ok := s.Base(slot, set); ok != (whole && !behind) || (ok && got != base) || s.IsBehind(slot) != behind {
 			t.Fatalf("slot %d: Base = %d, %v, want %d, whole: %v, behind: %v", slot, got, ok, base, whole, behind)
 		} else if s.acts(slot, set) != (s.Acting(slot) == set) {
 			t.Fatalf("slot %d: Acting = %v, and the view has %v", slot, s.Acting(slot), set)

@@ -89,14 +89,14 @@ func (s *Round) Keys() (keys []Entry, unsure []int) {
 	keys, s.Skipped = make([]Entry, 0, longest), nil
 	for parts := make([]part, 0, 8); ; parts = parts[:0] {
 		key := rest.first()
-		if key == "" || end != "" && key > end {
+		if key == "" || (end != "" && key > end) {
 			return keys, unsure
 		}
 		for rest.first() == key {
 			parts = append(parts, rest.take())
 		}
 		newest, settled := s.newest(parts, key)
-		settled = settled || summed && wire.Summable(newest, s.SumBefore) // other nodes have it in their sums
+		settled = settled || (summed && wire.Summable(newest, s.SumBefore)) // other nodes have it in their sums
 		e := EntryOf(key, newest)
 		if ballot := s.openBallot(parts, key, newest); !ballot.IsZero() {
 			e, unsure = Entry{Key: key, Stored: ballot}, append(unsure, len(keys))
@@ -191,7 +191,7 @@ func (s *Round) newest(parts []part, key string) (newest *record.Record, settled
 	newest, same := &noRecord, 0
 	for i := range parts {
 		rec := parts[i].held
-		if !all && !s.InSync(parts[i].node, slot, set) || newest.Version.After(rec.Version) {
+		if (!all && !s.InSync(parts[i].node, slot, set)) || newest.Version.After(rec.Version) {
 			continue
 		}
 		if rec.Version.After(newest.Version) {

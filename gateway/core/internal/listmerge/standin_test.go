@@ -34,7 +34,7 @@ func TestOnlyAWholeReplicaOfTheLatestEpochStandsIn(t *testing.T) {
 		s.Add(&wire.SlotReport{Node: placement.Identity("d", ""), Holds: []wire.SlotHold{*c.d}})
 		s.UncoveredSlots()
 		now := time.Now()
-		if asOf, ok := s.ChooseStandIns([]int{testSlot}, now); ok != c.want || ok && now.Sub(asOf) != time.Minute {
+		if asOf, ok := s.ChooseStandIns([]int{testSlot}, now); ok != c.want || (ok && now.Sub(asOf) != time.Minute) {
 			t.Errorf("%s: a stands in: %v, as of %v ago", name, ok, now.Sub(asOf))
 		}
 	}

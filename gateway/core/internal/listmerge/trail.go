@@ -68,7 +68,7 @@ func unsettled(records []record.Record, keys []Entry) (newer []record.Record) {
 		if rec.Key != keys[0].Key { // the round has skipped the rest of this subfolder
 			continue
 		}
-		if rec.Version.After(keys[0].Stored) || rec.Version.IsZero() && rec.Ballot == unusable {
+		if rec.Version.After(keys[0].Stored) || (rec.Version.IsZero() && rec.Ballot == unusable) {
 			newer = append(newer, record.Record{Key: rec.Key, Version: rec.Version,
 				Deleted: rec.Deleted, Origin: rec.Origin, Ballot: unusable})
 		}

@@ -37,7 +37,7 @@ func (f Folder) excluding(key string) (prefix string, isExcluded bool) {
 // SumOf returns the Sum of one record. That is zero if a copy doesn't have the key, or may have lost it to its TTL.
 func (f Folder) SumOf(rec record.Record) checkpoint.Sum {
 	_, isExcluded := f.excluding(rec.Key)
-	if isExcluded || !rec.Exists() || rec.EndsWithSession() || rec.Expires != 0 && rec.Expires <= f.ExpiresAfter {
+	if isExcluded || !rec.Exists() || rec.EndsWithSession() || (rec.Expires != 0 && rec.Expires <= f.ExpiresAfter) {
 		return checkpoint.Sum{}
 	}
 	name, contentType := strings.TrimPrefix(rec.Key, f.Name), strings.TrimPrefix(rec.Type, wire.NoType)

@@ -121,7 +121,7 @@ func (f *Follower) endEntering(ctx context.Context, checkErr error, enter func(*
 	flag, lacking := f.Flags.FromConsul, false
 	rec, err := f.editRecord(ctx, func(t *ownership.Table) bool {
 		lacking = len(t.Missing(flag)) > 0
-		if !lacking || checkErr == nil && !enter(t) {
+		if !lacking || (checkErr == nil && !enter(t)) {
 			return false
 		}
 		t.Entering = slices.DeleteFunc(t.Entering, func(folder string) bool { return slices.Contains(flag, folder) })

@@ -47,7 +47,7 @@ type lease struct {
 // monotonic clock, because the monotonic clock stops while a machine is suspended.
 func (l *lease) validAt(t time.Time) bool {
 	began := l.began.Load()
-	return began != nil && (!began.Before(t) || t.Sub(*began) < LeaseTime && t.Round(0).Sub(began.Round(0)) < LeaseTime)
+	return began != nil && (!began.Before(t) || (t.Sub(*began) < LeaseTime && t.Round(0).Sub(began.Round(0)) < LeaseTime))
 }
 
 // extend records that the view has all changes of the ownership table from before began.

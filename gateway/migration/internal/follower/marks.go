@@ -86,7 +86,7 @@ func (f *Follower) ReadMarks(ctx context.Context, view *ownership.View) (ownersh
 func (f *Follower) SweepMarks(ctx context.Context) error {
 	scan := kv.Scanner{From: f.Store, Prefix: MarksPrefix}
 	for page, err := range scan.Pages(ctx) {
-		if err != nil || len(page.Keys) == 0 && page.Next == "" {
+		if err != nil || (len(page.Keys) == 0 && page.Next == "") {
 			return err
 		}
 		// The table is read after the page, since a release is in the table before it has a list.

@@ -118,8 +118,8 @@ func (f *Follower) applyRestoredTable(ctx context.Context, rec record.Record) (r
 		neverMoved := t.Folders.LastTurn() == 0
 		return t.Reassign(slices.Collect(maps.Keys(restored)), func(folder string, present ownership.Entry) ownership.Entry {
 			_, backedUp, _ := restored.Of(folder)
-			lost := present.In == ownership.Unknown && present.Was != ownership.Unknown ||
-				present.In == ownership.Consul && neverMoved
+			lost := (present.In == ownership.Unknown && present.Was != ownership.Unknown) ||
+				(present.In == ownership.Consul && neverMoved)
 			if !lost || backedUp.In != ownership.Ringkv || backedUp.Turn < max(present.Turn, 1) {
 				return present
 			}

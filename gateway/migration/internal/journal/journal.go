@@ -179,7 +179,7 @@ func (j *Journal) LastBeat(ctx context.Context, moveID string) (time.Time, error
 func (j *Journal) Sweep(ctx context.Context, readTable func(context.Context) (*ownership.View, error)) error {
 	scan := kv.Scanner{From: j.store, Prefix: Prefix}
 	for page, err := range scan.Pages(ctx) {
-		if err != nil || len(page.Keys) == 0 && page.Next == "" {
+		if err != nil || (len(page.Keys) == 0 && page.Next == "") {
 			return err
 		}
 		// The table is read after the page. A move is in the table before it has entries, and its ID never returns. So if

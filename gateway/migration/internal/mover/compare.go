@@ -81,7 +81,7 @@ func (m *mover) changeForConsul(ctx context.Context, old *consul.KVPair, source 
 	if old != nil {
 		oldHolder = old.Session
 	}
-	if err := m.checkForConsul(ctx, source, old); err != nil || same && oldHolder == source.Holder() {
+	if err := m.checkForConsul(ctx, source, old); err != nil || (same && oldHolder == source.Holder()) {
 		return nil, err
 	}
 	rec := &record.Record{Key: source.Key, Flags: source.Flags, Value: source.Value}

@@ -87,7 +87,7 @@ func (m *mover) steps(ctx context.Context) (res result, triedSwitch bool, err er
 	}
 	held := time.Since(began)
 	res.Held = held.Seconds()
-	if held >= m.Hold.Duration && !m.lacksTableCopy && (errors.Is(err, errTakenOver) || err != nil && !triedSwitch) {
+	if held >= m.Hold.Duration && !m.lacksTableCopy && (errors.Is(err, errTakenOver) || (err != nil && !triedSwitch)) {
 		err = refuse("checking the keys for the last time took longer than -hold %v, so requests go on "+
 			"as before: start again with a longer -hold, or move one subfolder at a time", m.Hold)
 	}

@@ -62,8 +62,8 @@ func TestLocksHasOnlyKeysThatTheClientMayRead(t *testing.T) {
 		w := httptest.NewRecorder()
 		router.ServeHTTP(w, httptest.NewRequest("GET", "/locks?token="+token, nil))
 		var got map[string]string
-		if want == nil && w.Code != http.StatusForbidden ||
-			want != nil && (json.Unmarshal(w.Body.Bytes(), &got) != nil || !maps.Equal(got, want)) {
+		if (want == nil && w.Code != http.StatusForbidden) ||
+			(want != nil && (json.Unmarshal(w.Body.Bytes(), &got) != nil || !maps.Equal(got, want))) {
 			t.Errorf("with the token %q: %d %s, want %v", token, w.Code, w.Body, want)
 		}
 	}

@@ -57,8 +57,8 @@ func (d *Disk) Clone() *Disk {
 func (d *Disk) PowerCut(keep Keep, rng *rand.Rand) *Disk {
 	c := d.Clone()
 	for i, p := range c.pending {
-		if keep == KeepAll || keep == KeepHalf && i < len(c.pending)/2 ||
-			keep == KeepTorn && rng.IntN(2) == 0 {
+		if keep == KeepAll || (keep == KeepHalf && i < len(c.pending)/2) ||
+			(keep == KeepTorn && rng.IntN(2) == 0) {
 			p.apply(c.durable)
 		}
 	}
@@ -72,7 +72,7 @@ func (d *Disk) PowerCut(keep Keep, rng *rand.Rand) *Disk {
 func (i *inode) powerCut(keep Keep, rng *rand.Rand) {
 	for n, p := range i.pending {
 		switch {
-		case keep == KeepAll || keep == KeepHalf && n < len(i.pending)/2:
+		case keep == KeepAll || (keep == KeepHalf && n < len(i.pending)/2):
 			i.synced = p.apply(i.synced)
 		case keep == KeepHalf && n == len(i.pending)/2 && p.data != nil:
 			i.synced = change{p.off, p.data[:len(p.data)/2]}.apply(i.synced)

@@ -45,8 +45,8 @@ func FuzzRecordLine(f *testing.F) {
 		if err := json.Unmarshal(raw, &fields); err != nil {
 			t.Fatalf("not JSON: %v: %q", err, raw)
 		}
-		if text, ok := fields["key"]; ok && text != key || !ok && utf8.ValidString(key) &&
-			strings.IndexFunc(key, isControl) < 0 {
+		if text, ok := fields["key"]; (ok && text != key) || (!ok && utf8.ValidString(key) &&
+			strings.IndexFunc(key, isControl) < 0) {
 			t.Fatalf("encoding/json reads the key %q as %q", key, text)
 		}
 		if text, ok := fields["value"]; ok && text != string(value) {

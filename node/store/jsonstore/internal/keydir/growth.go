@@ -84,7 +84,7 @@ func (r rule) needs(folder string, gained int64) int64 {
 
 func (r rule) stops(folder string) bool {
 	needs := r.needs(folder, r.grown.byClients.of(folder))
-	return needs > 0 && needs >= r.free() || r.closes(folder, r.free())
+	return (needs > 0 && needs >= r.free()) || r.closes(folder, r.free())
 }
 
 // closes reports whether the node itself refuses new keys in a folder, even copies. The last sixteenth of the room is

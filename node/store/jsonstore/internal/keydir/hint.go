@@ -58,7 +58,7 @@ func (h *Hint) appendHeader(b []byte) []byte {
 // DecodeHint returns nil if b can't be trusted.
 func DecodeHint(b []byte) *Hint {
 	old := bytes.HasPrefix(b, []byte(oldHintMagic))
-	if len(b) < hintFixed+4 || !old && !bytes.HasPrefix(b, []byte(hintMagic)) {
+	if len(b) < hintFixed+4 || (!old && !bytes.HasPrefix(b, []byte(hintMagic))) {
 		return nil
 	}
 	body, sum := b[:len(b)-4], order.Uint32(b[len(b)-4:])

@@ -37,7 +37,7 @@ func FuzzHint(f *testing.F) {
 			}
 			got.each(func(it *item) {
 				if it.at.Size == 0 || int64(it.at.Off)+int64(it.at.Size) > got.Size || it.Slot < 0 ||
-					it.Slot >= hashring.Slots || it.Kind == jsonl.KindRecord && len(it.Key) == 0 {
+					it.Slot >= hashring.Slots || (it.Kind == jsonl.KindRecord && len(it.Key) == 0) {
 					t.Fatalf("item %+v of %d bytes", it, got.Size)
 				}
 			})

@@ -105,7 +105,7 @@ func (c *Collector) start() asof.Place {
 }
 
 func (c *Collector) covers(key string) bool {
-	return key == c.Key || c.Key == "" && strings.HasPrefix(key, c.Prefix)
+	return key == c.Key || (c.Key == "" && strings.HasPrefix(key, c.Prefix))
 }
 
 // beyondEnd reports whether e and all later entries are irrelevant to this page.

@@ -48,7 +48,7 @@ func (c *Collector) Narrow() (keys []string, ok bool) {
 	if c.Key != "" {
 		return []string{c.Key}, true
 	}
-	return c.keys, c.keys != nil || c.selects != nil && c.Filter == asof.Changed
+	return c.keys, c.keys != nil || (c.selects != nil && c.Filter == asof.Changed)
 }
 
 // omits reports whether the first pass has left out a key.

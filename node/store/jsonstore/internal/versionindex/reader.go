@@ -86,7 +86,7 @@ func (r *Reader) searchBlock(ctx context.Context, c *Collector, at int64) (next 
 		return next, errors.Join(err, ctx.Err())
 	}
 	// Thousands of versions of this key, or of keys after it, may be irrelevant.
-	if more && err == nil && (r.keys == 1 || last != nil && c.omits(last.Key)) {
+	if more && err == nil && (r.keys == 1 || (last != nil && c.omits(last.Key))) {
 		var relevant int64
 		relevant, err = r.find(c.skip(last))
 		next = max(next, relevant)
