@@ -81,7 +81,7 @@ func TestManPagesHaveEachWordOfTheHelp(t *testing.T) {
 			t.Fatal(err)
 		}
 		rest := unescape.Replace(string(source))
-		for _, word := range strings.Fields(strings.NewReplacer("Usage:", "", "\nFlags:", "", "…", "...").Replace(help)) {
+		for word := range strings.FieldsSeq(strings.NewReplacer("Usage:", "", "\nFlags:", "", "…", "...").Replace(help)) {
 			var found bool
 			if _, rest, found = strings.Cut(rest, word); !found {
 				t.Errorf("the man page of %s lacks %q:\n%s", name, word, source)

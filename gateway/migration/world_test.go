@@ -158,10 +158,10 @@ func (w *world) lazyGateway(flag string) *gateway {
 		OtherGateways:          g.otherGateways,
 		GatewaysWithOtherFlags: func(context.Context) ([]string, error) { return w.withConsulKeys, g.event("other flags") },
 		UnseenSessions:         func(_ context.Context, sessions []string) ([]string, []string) { return sessions, nil }})
-	routes.Mount(router, routes.Options{Common: routes.Common{Store: store, Watcher: watcher,
+	routes.Mount(router, routes.Options{Store: store, Watcher: watcher,
 		Nodes:  nodeclient.Cluster{View: nodes.View, Past: nodes.Past, Usage: noSums},
 		Consul: w.consul, Sessions: w.consul, Migration: g.Migration,
-		Limits: httpapi.Limits{MaxValue: maxValue, MaxInflight: 64 << 20}}})
+		Limits: httpapi.Limits{MaxValue: maxValue, MaxInflight: 64 << 20}})
 	return g
 }
 

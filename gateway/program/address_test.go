@@ -34,7 +34,7 @@ func TestAProgramEndsOnlyIfItsAddressWasReplaced(t *testing.T) {
 				if since := time.Since(changes); since >= 0 && since < tt.lasts {
 					words = tt.during
 				}
-				for _, word := range strings.Fields(words) {
+				for word := range strings.FieldsSeq(words) {
 					name, ip, _ := strings.Cut(word, "=")
 					addrs = append(addrs, machine.Address{IP: netip.MustParseAddr(ip), Interface: name})
 				}

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"ringkv/gateway/core/clusterclock"
-	"ringkv/hashring"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/placement/placementtest"
 	"ringkv/hashring/protocol/record"
@@ -26,7 +25,7 @@ func TestWritesAndRoutesGoByTheCorrectedClock(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			snap := new(placement.Snapshot)
 			for _, id := range []string{"a", "b", "c"} {
-				snap.Members = append(snap.Members, placement.Member{Member: hashring.Member{ID: id}, Addr: id})
+				snap.Members = append(snap.Members, placement.Member{ID: id, Addr: id})
 			}
 			view, err := placementtest.NewView(placementtest.Chain(t, 3, "a b c"), snap)
 			if err != nil {

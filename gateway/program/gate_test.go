@@ -9,7 +9,6 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/hashring"
 	"ringkv/hashring/placement"
 	"ringkv/integration/harness/consultest"
 )
@@ -37,7 +36,7 @@ func TestNodesCountAsTheyWereLastSeen(t *testing.T) {
 		snap := new(placement.Snapshot)
 		for i, version := range step.registered {
 			if id := string(rune('a' + i)); version != 0 {
-				snap.Members = append(snap.Members, placement.Member{Member: hashring.Member{ID: id, Weight: 1}, Addr: id, Wire: version})
+				snap.Members = append(snap.Members, placement.Member{ID: id, Weight: 1, Addr: id, Wire: version})
 			}
 		}
 		doc.Wire = step.inDocument

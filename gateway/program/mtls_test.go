@@ -22,7 +22,6 @@ import (
 	"ringkv/gateway/auth/peerauth"
 	"ringkv/gateway/monitor/exposure"
 	"ringkv/gateway/program/settings"
-	"ringkv/hashring"
 	"ringkv/hashring/base/poll"
 	"ringkv/hashring/membership"
 	"ringkv/hashring/placement"
@@ -84,8 +83,8 @@ func TestTheKeyOfANodeThatReplacesAnother(t *testing.T) {
 		Source: &membership.Source{Members: new(poll.Latest[placement.Snapshot])}}
 	addr := listener.Addr().String()
 	members := []placement.Member{
-		{Member: hashring.Member{ID: "old"}, Addr: addr, Key: own.Hash, Failing: true, Silent: true},
-		{Member: hashring.Member{ID: "new"}, Addr: addr, Key: node.Hash},
+		{ID: "old", Addr: addr, Key: own.Hash, Failing: true, Silent: true},
+		{ID: "new", Addr: addr, Key: node.Hash},
 	}
 	for range members {
 		slices.Reverse(members)

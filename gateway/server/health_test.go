@@ -16,7 +16,6 @@ import (
 	"ringkv/gateway/auth/peerauth"
 	"ringkv/gateway/httpapi"
 	"ringkv/gateway/program"
-	"ringkv/gateway/program/settings"
 	"ringkv/gateway/server/internal/status"
 	"ringkv/hashring/base/poll"
 	"ringkv/hashring/membership"
@@ -47,7 +46,7 @@ func TestRoutesThatShowTheGateway(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	g := &gateway{id: "gw-1", Program: &program.Program{Flags: settings.Flags{Replicas: 1, Service: "ringkv-node"},
+	g := &gateway{id: "gw-1", Program: &program.Program{Replicas: 1, Service: "ringkv-node",
 		Started: time.Now(), Source: source},
 		rebalance: status.NewRebalance(nil), cfg: config{version: "dev"}} // a list never changes, so that nobody is asked
 	newPool := func() {

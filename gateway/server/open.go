@@ -44,8 +44,7 @@ func (g *gateway) open(ctx context.Context, nodes *nodeclient.Client) error {
 	at := g.Clock.Corrected()
 	var err error
 	for _, n := range view.Nodes()[:min(len(view.Nodes()), maxOpenTries)] {
-		m := placement.Member{Addr: n.Addr, Disk: n.Disk}
-		m.ID = n.ID
+		m := placement.Member{ID: n.ID, Addr: n.Addr, Disk: n.Disk}
 		limited, cancel := context.WithTimeout(ctx, openTimeout)
 		err = nodes.Open(limited, m, at)
 		cancel()

@@ -14,7 +14,6 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/hashring"
 	"ringkv/hashring/placement"
 )
 
@@ -128,7 +127,7 @@ func instance(id string, edit ...func(*api.ServiceEntry)) *api.ServiceEntry {
 }
 
 func TestConsulQueryReadsEntries(t *testing.T) {
-	whole := placement.Member{Member: hashring.Member{ID: "n1", Weight: 4, Zone: "z"}, Addr: "10.0.0.2:5000",
+	whole := placement.Member{ID: "n1", Weight: 4, Zone: "z", Addr: "10.0.0.2:5000",
 		Disk: "d-n1", Replicas: 3, Wire: 3}
 	with := func(f func(*placement.Member)) placement.Member { m := whole; f(&m); return m }
 	failing := with(func(m *placement.Member) { m.Failing = true })

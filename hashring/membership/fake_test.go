@@ -14,7 +14,6 @@ import (
 
 	"go.uber.org/goleak"
 
-	"ringkv/hashring"
 	"ringkv/hashring/base/poll"
 	"ringkv/hashring/placement"
 )
@@ -24,7 +23,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 var errDown = errors.New("connection refused")
 
 func member(id string) placement.Member {
-	return placement.Member{Member: hashring.Member{ID: id, Weight: 1}, Addr: id + ":5000",
+	return placement.Member{ID: id, Weight: 1, Addr: id + ":5000",
 		Replicas: 3}
 }
 
@@ -78,7 +77,7 @@ func (c *cluster) isBroken(id string) bool {
 // set takes ids as what is dead, or whose connection is broken.
 func set(ids string) map[string]bool {
 	all := map[string]bool{}
-	for _, id := range strings.Fields(ids) {
+	for id := range strings.FieldsSeq(ids) {
 		all[id] = true
 	}
 	return all

@@ -59,7 +59,7 @@ func TestHowNodesAre(t *testing.T) {
 			if got := shown(n.Snapshot()); got != tt.want {
 				t.Errorf("%s: %q after they were asked, want %q", tt.name, got, tt.want)
 			}
-			for _, id := range strings.Fields(tt.asked) {
+			for id := range strings.FieldsSeq(tt.asked) {
 				if !slices.Contains(c.asked, id) {
 					t.Errorf("%s: asked %q, want %s among them", tt.name, c.asked, id)
 				}

@@ -12,7 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/hashring"
 	"ringkv/hashring/placement"
 	"ringkv/integration/harness/consultest"
 )
@@ -22,7 +21,7 @@ func serve(t *testing.T, id string, h http.HandlerFunc) placement.Member {
 	t.Helper()
 	server := httptest.NewServer(h)
 	t.Cleanup(server.Close)
-	return placement.Member{Member: hashring.Member{ID: id, Weight: 1}, Addr: server.Listener.Addr().String()}
+	return placement.Member{ID: id, Weight: 1, Addr: server.Listener.Addr().String()}
 }
 
 // healthy answers as a node of the id does.

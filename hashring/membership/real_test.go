@@ -64,7 +64,7 @@ func TestRealConsul(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := agent.CheckRegister(&api.AgentCheckRegistration{Name: "disk full",
-		AgentServiceCheck: api.AgentServiceCheck{TTL: "1h", Status: api.HealthCritical}}); err != nil {
+		TTL: "1h", Status: api.HealthCritical}); err != nil {
 		t.Fatal(err)
 	}
 	knows("a! b! c!")

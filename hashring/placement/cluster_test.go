@@ -4,7 +4,6 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/hashring"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/placement/placementtest"
 )
@@ -83,8 +82,8 @@ func TestWhichConsulIsTheOwn(t *testing.T) {
 		{"a", "a", "a", "", true},
 	} {
 		members := func(ids string) (all []placement.Member) {
-			for _, id := range strings.Fields(ids) {
-				all = append(all, placement.Member{Member: hashring.Member{ID: id}, Disk: "disk", Addr: id,
+			for id := range strings.FieldsSeq(ids) {
+				all = append(all, placement.Member{ID: id, Disk: "disk", Addr: id,
 					Silent: strings.Contains(tt.silent, id)})
 			}
 			return all

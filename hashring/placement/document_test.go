@@ -10,7 +10,7 @@ import (
 // list returns nodes named by the words of ids, each "id" or "id/disk", of weight 1.
 func list(ids string) []Node {
 	var out []Node
-	for _, word := range strings.Fields(ids) {
+	for word := range strings.FieldsSeq(ids) {
 		id, disk, _ := strings.Cut(word, "/")
 		out = append(out, Node{ID: id, Weight: 1, Disk: disk})
 	}

@@ -168,7 +168,7 @@ func BenchmarkView(b *testing.B) {
 		snap := &Snapshot{}
 		for _, node := range d.Nodes {
 			snap.Members = append(snap.Members,
-				Member{Member: hashring.Member{ID: node.ID, Weight: 1},
+				Member{ID: node.ID, Weight: 1,
 					Addr: "127.0.0.1:5000", Disk: node.Disk})
 		}
 		v := view(b, nil, d, snap)

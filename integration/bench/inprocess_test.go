@@ -20,7 +20,6 @@ import (
 	"ringkv/gateway/core/watch"
 	"ringkv/gateway/handlers/consulkv"
 	"ringkv/gateway/httpapi"
-	"ringkv/hashring"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/placement/placementtest"
 	"ringkv/hashring/protocol/record"
@@ -82,7 +81,7 @@ func firstView(nodes int) (*placement.View, error) {
 		id := fmt.Sprintf("node-%03d", i) // a snapshot is sorted by id
 		all = append(all, placement.Node{ID: id, Weight: 1})
 		registered.Members = append(registered.Members,
-			placement.Member{Member: hashring.Member{ID: id, Weight: 1}, Addr: id + ":1"})
+			placement.Member{ID: id, Weight: 1, Addr: id + ":1"})
 	}
 	doc, err := placement.First(all, 3, "bench")
 	if err != nil {

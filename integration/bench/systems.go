@@ -112,7 +112,7 @@ func (b *bench) startSystems(ctx context.Context) error {
 
 // startRingkv starts nodes, a gateway, and a Consul of their own.
 func (b *bench) startRingkv(ctx context.Context) (system, error) {
-	d := &deployment{setup: setup{build: defaultPrograms, tokens: true}, dir: b.dir}
+	d := &deployment{build: defaultPrograms, tokens: true, dir: b.dir}
 	err := d.startConsul(ctx, false)
 	if err == nil {
 		err = d.startRingkvWith(ctx, b.nodes, fmt.Sprint("-replicas=", min(3, b.nodes)))

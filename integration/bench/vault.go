@@ -68,7 +68,7 @@ func byVaultClients(ctx context.Context, n int, do func(ctx context.Context, i i
 
 // measureVault prints the table of Vault's workload.
 func (b *bench) measureVault(ctx context.Context) (err error) {
-	d := &deployment{setup: setup{build: defaultPrograms}}
+	d := &deployment{build: defaultPrograms}
 	if d.dir, err = tempDir(); err != nil {
 		return err
 	}

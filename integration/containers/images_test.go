@@ -114,10 +114,8 @@ func buildImage(dir, target string) (string, error) {
 	}
 	defer provider.Close()
 	return provider.BuildImage(background, &testcontainers.ContainerRequest{
-		FromDockerfile: testcontainers.FromDockerfile{
-			Context: dir, Repo: "ringkv-test-" + target, Tag: testcontainers.SessionID(),
-			BuildOptionsModifier: func(o *client.ImageBuildOptions) { o.Target = target },
-		},
+		Context: dir, Repo: "ringkv-test-" + target, Tag: testcontainers.SessionID(),
+		BuildOptionsModifier: func(o *client.ImageBuildOptions) { o.Target = target },
 	})
 }
 

@@ -86,7 +86,7 @@ func TestRequestsGoOnWhateverConsulSays(t *testing.T) {
 	l.Fault("a failed check of the machine")
 	c.must("register a check", client.Agent().CheckRegister(&consul.AgentCheckRegistration{
 		Name: "disk full", ID: "disk",
-		AgentServiceCheck: consul.AgentServiceCheck{TTL: "1h", Status: consul.HealthCritical},
+		TTL: "1h", Status: consul.HealthCritical,
 	}))
 	c.WaitRing()
 	l.Continue(t, 3*load.Rate)

@@ -99,7 +99,7 @@ func TestHeartbeatsOfAMirrorLeaveNothingInMemory(t *testing.T) {
 			expectReply(t, postStep(t, c, &at), 200, "")
 			time.Sleep(5 * time.Second)
 		}
-		for _, line := range strings.Split(c.Client.Do(t.Context(), "GET", c.Address(t, "n1"), "/metrics", nil).Text, "\n") {
+		for line := range strings.SplitSeq(c.Client.Do(t.Context(), "GET", c.Address(t, "n1"), "/metrics", nil).Text, "\n") {
 			if line == "ringkv_store_tombstones 0" {
 				return
 			} else if strings.HasPrefix(line, "ringkv_store_tombstones ") {

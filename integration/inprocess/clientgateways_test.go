@@ -139,7 +139,7 @@ func TestClientKeepsASlowRequest(t *testing.T) {
 					return resp, errors.Join(err, r.Context().Err())
 				})
 				var writers sync.WaitGroup
-				for _, key := range strings.Fields("a b c d e f") {
+				for key := range strings.FieldsSeq("a b c d e f") {
 					writers.Go(func() {
 						if _, err := kv.Put(t.Context(), key, nil); err != nil {
 							t.Error(err)

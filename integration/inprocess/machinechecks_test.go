@@ -17,7 +17,7 @@ func TestAReplacedDiskJoinsBesideAWarningOfItsMachine(t *testing.T) {
 		agent := c.ConsulClient(t, inprocess.ConsulAddress).Agent()
 		setCheck := func(status, serviceID string) {
 			err := agent.CheckRegister(&api.AgentCheckRegistration{Name: "updates", ServiceID: serviceID,
-				AgentServiceCheck: api.AgentServiceCheck{TTL: "1h"}})
+				TTL: "1h"})
 			if err == nil {
 				err = agent.UpdateTTL("updates", "", status)
 			}

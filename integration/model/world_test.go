@@ -137,7 +137,7 @@ func newWorld(seed int, s scene) *world {
 // found starts all nodes. The replicas of epoch 0 are in sync.
 func (w *world) found() {
 	for id := range w.nodes {
-		w.nodes[id] = node{id: id, up: true, disk: empty, memory: memory{acceptedIn: none}}
+		w.nodes[id] = node{id: id, up: true, disk: empty, acceptedIn: none}
 		if w.sets[0].has(id) {
 			w.nodes[id].disk = disk{history: 1}
 		}
@@ -233,7 +233,7 @@ func (w *world) newClient(op oracle.Op, g *gateway) *client {
 		op.Client = bits.TrailingZeros16(^uint16(w.waiting()))
 	}
 	op.Call, op.Return = w.now, oracle.Never
-	c := &client{noted: op, operation: operation{w: w, gateway: g, epoch: g.epoch}}
+	c := &client{noted: op, w: w, gateway: g, epoch: g.epoch}
 	w.clients = append(w.clients, c)
 	return c
 }

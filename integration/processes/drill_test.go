@@ -108,10 +108,10 @@ type drillSnapshot struct {
 
 func newDrill(t *testing.T, rng *rand.Rand) *drill {
 	d := &drill{
-		migration: migration{Cluster: NewCluster(t, Options{Gateways: 2,
-			GatewayEnv: []string{"RINGKV_FROM_CONSUL=" + strings.Join(movingFolders, ",")}})},
-		drillModel: drillModel{keys: drillKeys{}, earlier: map[string][]drillValue{}},
-		t:          t, rng: rand.New(rand.NewPCG(rng.Uint64(), 0)), place: t.TempDir(),
+		Cluster: NewCluster(t, Options{Gateways: 2,
+			GatewayEnv: []string{"RINGKV_FROM_CONSUL=" + strings.Join(movingFolders, ",")}}),
+		keys: drillKeys{}, earlier: map[string][]drillValue{},
+		t: t, rng: rand.New(rand.NewPCG(rng.Uint64(), 0)), place: t.TempDir(),
 		inConsul: map[string]bool{}, lost: map[string]bool{},
 		moved:        map[string]time.Time{},
 		historySince: map[string]time.Time{},

@@ -106,7 +106,7 @@ func newWorld(seed uint64) *world {
 		w.nodes = append(w.nodes, w.newNode(string(rune('a'+i))))
 	}
 	for i := range w.plan.gateways {
-		w.gateways = append(w.gateways, &gateway{machine: machine{w: w, name: fmt.Sprint("g", i)}})
+		w.gateways = append(w.gateways, &gateway{w: w, name: fmt.Sprint("g", i)})
 	}
 	return w
 }
@@ -134,7 +134,7 @@ func (s *source) Uint64() uint64 {
 
 // newNode returns a machine with an empty disk, for any cluster.
 func (w *world) newNode(name string) *node {
-	n := &node{machine: machine{w: w, name: name}}
+	n := &node{w: w, name: name}
 	n.disk.Store(faulty.New())
 	n.port.Store(5000)
 	return n

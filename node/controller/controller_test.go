@@ -289,7 +289,7 @@ func TestSilentNodesHoldUpNobody(t *testing.T) {
 		w.pass("a b c")
 		w.want(5*time.Second, "0: a b c")
 		w.mu.Lock()
-		for _, id := range strings.Fields(nodeNames(64)) {
+		for id := range strings.FieldsSeq(nodeNames(64)) {
 			w.silent[id] = true
 		}
 		w.mu.Unlock()

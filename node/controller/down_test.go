@@ -114,7 +114,7 @@ func TestTheFirstPlacementWaitsForNodesThatAreStarting(t *testing.T) {
 func TestTrackerKnowsSinceWhenNodesAreDown(t *testing.T) {
 	snap := func(words string) *placement.Snapshot {
 		s := &placement.Snapshot{}
-		for _, w := range strings.Fields(words) {
+		for w := range strings.FieldsSeq(words) {
 			s.Members = append(s.Members, member(t, w))
 		}
 		return s

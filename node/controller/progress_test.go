@@ -16,7 +16,7 @@ import (
 // "b-3" has 3 slots to go, and a slot of "c^7" has promised generation 7.
 func reached(generation uint64, words string) map[string]placement.Progress {
 	out := map[string]placement.Progress{}
-	for _, word := range strings.Fields(words) {
+	for word := range strings.FieldsSeq(words) {
 		word, promised, _ := strings.Cut(word, "^")
 		id, left, _ := strings.Cut(word, "-")
 		p := placement.Progress{Generation: generation, Owned: 10, Oldest: generation}
@@ -68,7 +68,7 @@ func TestAMoveHoldsBackWhatCanWait(t *testing.T) {
 	} {
 		s := seen(t, abcd, tt.passing)
 		s.progress, s.stalled, s.rebalanceAfter = tt.progress, tt.stalled, time.Minute
-		for _, id := range strings.Fields(tt.down) {
+		for id := range strings.FieldsSeq(tt.down) {
 			s.down[id] = noon.Add(-time.Hour)
 		}
 		d, why, _ := propose(s)

@@ -22,8 +22,8 @@ func before(seconds float64) time.Time {
 // member reads "id", with what differs from the usual behind it: "id/disk*weight@zone:replicas".
 func member(t testing.TB, word string) placement.Member {
 	t.Helper()
-	m := placement.Member{Disk: "1", Replicas: 3}
-	m.Weight = 1
+	m := placement.Member{Disk: "1", Replicas: 3,
+		Weight: 1}
 	number := func(s string) int {
 		n, err := strconv.Atoi(s)
 		if err != nil {
@@ -72,7 +72,7 @@ func docOf(t testing.TB, replicas int, lists ...string) *placement.Document {
 	var d *placement.Document
 	for i, l := range lists {
 		var nodes []placement.Node
-		for _, word := range strings.Fields(l) {
+		for word := range strings.FieldsSeq(l) {
 			nodes = append(nodes, candidate{Member: member(t, word)}.node())
 		}
 		var err error
@@ -93,7 +93,7 @@ func docOf(t testing.TB, replicas int, lists ...string) *placement.Document {
 func candidates(t testing.TB, words string) []candidate {
 	t.Helper()
 	var out []candidate
-	for _, word := range strings.Fields(words) {
+	for word := range strings.FieldsSeq(words) {
 		name, age, _ := strings.Cut(word, "+")
 		seconds, err := strconv.ParseFloat(cmp.Or(age, "60"), 64)
 		if err != nil {
@@ -131,7 +131,7 @@ func line(d *placement.Document) string {
 func answers(pairs ...any) map[string]*placement.Document {
 	reports := map[string]*placement.Document{}
 	for i := 0; i < len(pairs); i += 2 {
-		for _, word := range strings.Fields(pairs[i].(string)) {
+		for word := range strings.FieldsSeq(pairs[i].(string)) {
 			d, _ := pairs[i+1].(*placement.Document)
 			reports[split(word)[0]] = d
 		}

@@ -19,7 +19,6 @@ import (
 	"ringkv/gateway/auth/mtls"
 	"ringkv/gateway/auth/peerauth"
 	"ringkv/gateway/core/historyquery"
-	"ringkv/hashring"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/placement/placementtest"
 	"ringkv/hashring/protocol/asof"
@@ -169,7 +168,7 @@ func viewOf(t *testing.T, dir string) *placement.View {
 	var healthy placement.Snapshot
 	for _, n := range doc.Nodes {
 		healthy.Members = append(healthy.Members, placement.Member{
-			Member: hashring.Member{ID: n.ID, Weight: n.Weight}, Addr: n.ID, Disk: n.Disk})
+			ID: n.ID, Weight: n.Weight, Addr: n.ID, Disk: n.Disk})
 	}
 	view, err := placementtest.NewView(doc, &healthy)
 	if err != nil {

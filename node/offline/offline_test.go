@@ -119,7 +119,7 @@ func deleted(key string, n uint64) record.Record {
 func (w *world) expect(ids, want string, doubts int) {
 	w.Helper()
 	var dirs []string
-	for _, id := range strings.Fields(ids) {
+	for id := range strings.FieldsSeq(ids) {
 		dirs = append(dirs, w.path(id))
 	}
 	c, err := Open(dirs)

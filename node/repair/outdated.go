@@ -38,7 +38,7 @@ func (b *Backfill) isAhead(l asof.Line) bool {
 func (b *Backfill) missingDeletion(l store.OldLine) (_ store.OldLine, missing bool) {
 	h, _ := b.Replica.Store().Head(l.Key)
 	watermark := b.Replica.State(hashring.SlotOf(l.Key)).Watermark
-	return store.OldLine{Line: asof.Line{Key: l.Key, Version: watermark, Deleted: true}},
+	return store.OldLine{Key: l.Key, Version: watermark, Deleted: true},
 		l.Until.IsZero() && !l.Deleted && h.Version.IsZero() && !h.Damaged && watermark.After(l.Version)
 }
 
@@ -74,7 +74,7 @@ func (b *Backfill) findOutdatedKeys(ctx context.Context, slots []int, from recor
 // tombstones returns the lines that delete the keys at a version.
 func (keys outdatedKeys) tombstones(at record.Version) (lines []store.OldLine) {
 	for _, key := range slices.Sorted(maps.Keys(keys)) {
-		lines = append(lines, store.OldLine{Line: asof.Line{Key: key, Version: at, Deleted: true}})
+		lines = append(lines, store.OldLine{Key: key, Version: at, Deleted: true})
 	}
 	return lines
 }

@@ -31,8 +31,8 @@ func TestTwoOfFourOtherReplicasEndADoubt(t *testing.T) {
 	nodes, snap := placementtest.Nodes("a b c d e"), new(placement.Snapshot)
 	for i := range nodes {
 		nodes[i].Disk = "disk"
-		m := placement.Member{Disk: "disk", Addr: nodes[i].ID + ":1"}
-		m.ID = nodes[i].ID
+		m := placement.Member{Disk: "disk", Addr: nodes[i].ID + ":1",
+			ID: nodes[i].ID}
 		snap.Members = append(snap.Members, m)
 	}
 	doc, err := placement.First(nodes, len(nodes), "test")

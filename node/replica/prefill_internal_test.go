@@ -43,8 +43,8 @@ func TestWhenAPrefillCountsForNoProgress(t *testing.T) {
 func TestPrefillSourcesAreTheOtherNodesThatWereNamed(t *testing.T) {
 	view, snap := chain(t, "a b c"), new(placement.Snapshot)
 	for _, id := range []string{"a", "b", "c"} {
-		m := placement.Member{Disk: "disk"}
-		m.ID = id
+		m := placement.Member{Disk: "disk",
+			ID: id}
 		snap.Members = append(snap.Members, m)
 	}
 	view = view.Next(view.Document(), snap)

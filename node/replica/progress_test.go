@@ -43,9 +43,9 @@ func TestProgressCountsWhatIsNotInSync(t *testing.T) {
 // Nodes that were taken out of the placement may be called passing for ever. There may be many.
 func TestProgressListsSilentNodesOfThePlacement(t *testing.T) {
 	view, snap := chain(t, "a x y z"), &placement.Snapshot{}
-	for _, id := range strings.Fields("a b c d e f g h i j k x y z") {
-		m := placement.Member{Silent: id != "a", Failing: id == "x"}
-		m.ID = id
+	for id := range strings.FieldsSeq("a b c d e f g h i j k x y z") {
+		m := placement.Member{Silent: id != "a", Failing: id == "x",
+			ID: id}
 		snap.Members = append(snap.Members, m)
 	}
 	view = view.Next(view.Document(), snap)

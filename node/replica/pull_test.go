@@ -85,7 +85,7 @@ func join(t *testing.T, st *troubledStore, answer answerer, more ...string) *joi
 	snap := &placement.Snapshot{}
 	for _, n := range replicatest.NodesOf(append([]string{"a", "b", "c", "d"}, more...)...) {
 		snap.Members = append(snap.Members, placement.Member{
-			Member: hashring.Member{ID: n.ID, Weight: 1}, Disk: n.Disk, Addr: n.ID + ":1"})
+			ID: n.ID, Weight: 1, Disk: n.Disk, Addr: n.ID + ":1"})
 	}
 	view, err := placementtest.NewView(doc, snap)
 	if err != nil {

@@ -32,7 +32,7 @@ func TestSecondProcessOfAnIDIsRefused(t *testing.T) {
 			ask := func(context.Context, membership.Question) (
 				r membership.Registrations, _ uint64, _ error,
 			) {
-				for _, word := range strings.Fields(tt.listed) {
+				for word := range strings.FieldsSeq(tt.listed) {
 					var e membership.Entry
 					e.ID, e.Addr, _ = strings.Cut(word, "@")
 					e.ID, e.Disk, _ = strings.Cut(e.ID, "/")

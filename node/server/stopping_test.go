@@ -4,7 +4,6 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/hashring"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/placement/placementtest"
 )
@@ -15,7 +14,7 @@ func TestObstacleToStopping(t *testing.T) {
 	var snap placement.Snapshot
 	for _, id := range []string{"a", "b", "c"} {
 		nodes = append(nodes, placement.Node{ID: id, Weight: 1, Disk: "d1"})
-		snap.Members = append(snap.Members, placement.Member{Disk: "d1", Addr: id + ":1", Member: hashring.Member{ID: id, Weight: 1}})
+		snap.Members = append(snap.Members, placement.Member{Disk: "d1", Addr: id + ":1", ID: id, Weight: 1})
 	}
 	doc, err := placement.First(nodes, 3, "")
 	if err != nil {

@@ -76,7 +76,7 @@ func (b *backupRun) retryLog(ctx context.Context, read func() error) error {
 	return b.Gateway.Retry(ctx, func() (bool, error) {
 		err := read()
 		if errors.Is(err, backups.ErrAuthorsUnavailable) {
-			err = &client.Failure{Problem: client.Problem{Detail: err.Error()}, Transient: true}
+			err = &client.Failure{Detail: err.Error(), Transient: true}
 		}
 		return false, err
 	})

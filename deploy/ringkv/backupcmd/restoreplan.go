@@ -383,7 +383,7 @@ func (p *restorePlan) suitsPlan(rec record.Record) bool {
 }
 
 func stayingStep(key, why string) *plan.Step {
-	return &plan.Step{Change: changeset.Change{Key: key}, RowOnly: true, Action: guards.LeaveAlone, Reason: why, Note: "-"}
+	return &plan.Step{Key: key, RowOnly: true, Action: guards.LeaveAlone, Reason: why, Note: "-"}
 }
 
 // compareExtraKey takes a key that the cluster has, and the backup doesn't.
@@ -404,7 +404,7 @@ func (p *restorePlan) compareExtraKey(ctx context.Context, now record.Record, ad
 	case owner == keyspace.InConsul || owner == keyspace.InUnknown || p.backup.About.Shadowed.Match(now.Key):
 		return add(stayingStep(now.Key, "Consul may have had it"))
 	}
-	s, err := p.StepFor(ctx, guards.Proposal{Change: changeset.Change{Key: now.Key, Delete: true}, Now: now, Reason: why,
+	s, err := p.StepFor(ctx, guards.Proposal{Key: now.Key, Delete: true, Now: now, Reason: why,
 		Optional: true})
 	if err != nil {
 		return err

@@ -16,7 +16,6 @@ import (
 	"ringkv/deploy/ringkv/internal/keyspace"
 	"ringkv/deploy/ringkv/internal/output"
 	"ringkv/deploy/ringkv/internal/plan"
-	"ringkv/gateway/formats/changeset"
 	"ringkv/gateway/program/settings"
 	"ringkv/hashring/protocol/record"
 )
@@ -187,7 +186,7 @@ func (r *copyRun) explainSource(err error) error {
 }
 
 func (r *copyRun) proposal(source, target record.Record) guards.Proposal {
-	return guards.Proposal{Change: changeset.Change{Key: source.Key, Delete: r.moves, Check: !r.moves}, Now: source, Target: &target}
+	return guards.Proposal{Key: source.Key, Delete: r.moves, Check: !r.moves, Now: source, Target: &target}
 }
 
 // proposeKey is the proposer without -r.

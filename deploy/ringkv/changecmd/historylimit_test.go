@@ -132,7 +132,7 @@ func TestASmallUndoFitsIntoAFullHistory(t *testing.T) {
 	withHistorySize(t, 200, func(t *testing.T, s clitest.Shell) {
 		fill(s, "app/", 5, "a")
 		before := s.Keys("app/")
-		for _, letter := range strings.Split("abcdefgh", "") {
+		for letter := range strings.SplitSeq("abcdefgh", "") {
 			fill(s, "busy/", 50, letter)
 			time.Sleep(90 * time.Second)
 		}

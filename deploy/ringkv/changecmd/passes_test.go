@@ -73,7 +73,7 @@ func TestAPlanIsRepeatedOnlyAfterATornExport(t *testing.T) {
 		{"-delete", slices.Repeat([]string{"busy CUT", "m"}, 6), 12, "nothing was changed: the keys can't be read as a snapshot"},
 		{"-delete -dry-run", slices.Repeat([]string{"busy CUT", "m"}, 6), 12, "app/busy\tdelete"},
 	} {
-		g := &racedGateway{stepper: stepper{commits: []string{"200"}}, exports: tt.exports}
+		g := &racedGateway{commits: []string{"200"}, exports: tt.exports}
 		out, _, err := clitest.PlayOver(t, g, Apply, strings.Fields(tt.flags+" -yes . app")...)
 		if !strings.Contains(fmt.Sprint(out, err), tt.says) || g.asked != tt.asked {
 			t.Errorf("%+v, after %d exports:\n%s%v", tt, g.asked, out, err)
@@ -188,7 +188,7 @@ func TestAPlanSaysThatAKeyLosesItsTTL(t *testing.T) {
 		if err := os.WriteFile(name, []byte("2"), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		said, g := clitest.Hints(t), &racedGateway{stepper: stepper{commits: []string{"200"}}, exports: []string{name}}
+		said, g := clitest.Hints(t), &racedGateway{commits: []string{"200"}, exports: []string{name}}
 		_, _, err := clitest.PlayOver(t, g, Apply, "-yes", ".", "app")
 		if text := said(); err != nil || strings.Contains(text, "removes the ttl of") != want {
 			t.Errorf("for %s, apply says %q (%v)", name, text, err)

@@ -15,7 +15,6 @@ import (
 	"ringkv/deploy/ringkv/internal/keyspace"
 	"ringkv/deploy/ringkv/internal/output"
 	"ringkv/deploy/ringkv/internal/plan"
-	"ringkv/gateway/formats/changeset"
 	"ringkv/gateway/program/settings"
 	"ringkv/hashring/protocol/record"
 )
@@ -77,7 +76,7 @@ func removeFolder(ctx context.Context, p *guards.GuardedPlan, ask cli.AskFunc) e
 	p.Replan, p.Resume = "run rm again to see a new plan, with -key-by-key if keys keep changing", "Run rm again to go on"
 	err := p.CarryOut(ctx, ask, func(ctx context.Context, add func(guards.Proposal) error) error {
 		return eachInFolder(ctx, p.Call, p.Arg(), func(now record.Record) error {
-			return add(guards.Proposal{Change: changeset.Change{Key: now.Key, Delete: true}, Now: now})
+			return add(guards.Proposal{Key: now.Key, Delete: true, Now: now})
 		})
 	})
 	if err == nil && !p.DryRun {

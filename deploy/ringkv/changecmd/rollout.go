@@ -58,7 +58,7 @@ type rolloutRun struct {
 }
 
 func newRolloutRun(flags *cli.Flags) *rolloutRun {
-	r := &rolloutRun{Rules: waves.Rules{Sizes: waves.Sizes{"1", "5%", "25%"}}}
+	r := &rolloutRun{Sizes: waves.Sizes{"1", "5%", "25%"}}
 	flags.StringVar(&r.plan.Service, "rollout", "", "first show the change to the machines of this Consul `service` in "+
 		"waves, and roll it back if their health checks fail. Each machine must read its keys below /as/MACHINE")
 	flags.Var(&r.Sizes, "waves", "with -rollout, the `sizes` of the waves, rounded up. The last size repeats")

@@ -84,7 +84,7 @@ func TestHTTPS(t *testing.T) {
 // With the default flags, a dead node is evicted after a minute, and misses no delete when it returns.
 func TestStatusFollowsAnEviction(t *testing.T) {
 	clitest.WithCluster(t, inprocess.Options{Nodes: 4}, func(t *testing.T, c clitest.Cluster) {
-		for _, key := range strings.Fields("a b c d e f g h") {
+		for key := range strings.FieldsSeq("a b c d e f g h") {
 			c.Expect(0, "", "put", "app/"+key, "v")
 		}
 		c.Expect(0, "three copies", "status")

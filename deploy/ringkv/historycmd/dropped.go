@@ -11,12 +11,11 @@ import (
 	"ringkv/deploy/ringkv/internal/linediff"
 	"ringkv/deploy/ringkv/internal/output"
 	"ringkv/deploy/ringkv/internal/plan"
-	"ringkv/gateway/formats/changeset"
 )
 
 // skipDropped returns the step for a key that can't go back, since a value that undo needs was dropped.
 func skipDropped(ch keyspace.Change) *plan.Step {
-	return &plan.Step{Change: changeset.Change{Key: ch.Is.Key}, Skip: true, Action: skipKey.String(),
+	return &plan.Step{Key: ch.Is.Key, Skip: true, Action: skipKey.String(),
 		Reason: keyspace.DroppedReason, Note: keyspace.DroppedPreview}
 }
 

@@ -343,7 +343,7 @@ func (u *undoRun) revert(ctx context.Context, ch keyspace.Change) (*plan.Step, e
 	whyLocked := u.WhyLocked(ch.Is.LockState(), ch.Was.LockState())
 	spare := func(values string) *plan.Step {
 		// A leader that has changed is no reason for the undo of its folder to fail.
-		return &plan.Step{Change: changeset.Change{Key: ch.Is.Key}, Spared: true,
+		return &plan.Step{Key: ch.Is.Key, Spared: true,
 			Skip: u.FolderAdvice() != "" || u.only.IsSet(), Action: skipKey.String(), Reason: whyLocked, Values: values}
 	}
 	was, is, same, err := keyspace.Compare(ctx, u.Gateway, ch.Was, ch.Is)
@@ -383,7 +383,7 @@ func (u *undoRun) revert(ctx context.Context, ch keyspace.Change) (*plan.Step, e
 	}
 	if do != skipKey {
 		diff, err = u.diffs.Of(ctx, u.Call, u.ShowsDiffs(),
-			keyspace.Comparison{Change: keyspace.Change{Was: ch.Is, Is: ch.Was}, Old: is, New: was})
+			keyspace.Comparison{Was: ch.Is, Is: ch.Was, Old: is, New: was})
 		if err != nil {
 			return nil, err
 		}
@@ -401,7 +401,7 @@ func (u *undoRun) revert(ctx context.Context, ch keyspace.Change) (*plan.Step, e
 		changedLock = ch.Is.Key
 	}
 	version, _ := record.ParseVersion(strings.TrimSuffix(strings.Trim(is.Tag, `"`), "-raw")) // or zero
-	return &plan.Step{Change: changeset.Change{Key: ch.Is.Key, Version: version},
+	return &plan.Step{Key: ch.Is.Key, Version: version,
 		Tag: is.Tag, Replaces: is.Size, Restores: was.Size,
 		Writes: []plan.Write{{Key: ch.Is.Key, Replaced: is.Room(), Written: was.Room(), Read: was.Room()}},
 		Skip:   do == skipKey, EndsLock: endsLock, ChangedLock: changedLock,

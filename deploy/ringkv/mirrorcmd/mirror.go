@@ -14,7 +14,6 @@ import (
 	"ringkv/deploy/ringkv/internal/mirror"
 	"ringkv/deploy/ringkv/internal/output"
 	"ringkv/deploy/ringkv/internal/plan"
-	"ringkv/gateway/formats/changeset"
 	"ringkv/gateway/program/settings"
 	"ringkv/hashring/base/keyname"
 	"ringkv/hashring/protocol/record"
@@ -250,7 +249,7 @@ func remarkOnReplacement(c cli.Call, r mirror.Replacement) {
 }
 
 func stepOfLoss(loss mirror.Loss) *plan.Step {
-	s := &plan.Step{Change: changeset.Change{Key: loss.Key, Version: loss.Version}, Action: "change",
+	s := &plan.Step{Key: loss.Key, Version: loss.Version, Action: "change",
 		Reason: "written " + output.ShortTime(loss.Version.Time()), Note: "differs from the source"}
 	if loss.IsDeletion {
 		s.Action, s.Note, s.EndsLock = "delete", "not in the source", loss.IsLocked

@@ -157,9 +157,7 @@ func TestTheRoomForALargeFirstCopyIsEstimated(t *testing.T) {
 func TestAMassDeletionInALargeBatchStopsAMirror(t *testing.T) {
 	withEachSource(t, "", func(t *testing.T, r *clitest.Regions) {
 		keys := inprocess.NumberedKeys("app/a/", 40, "v")
-		for key, value := range inprocess.NumberedKeys("app/z/", 160, "v") {
-			keys[key] = value
-		}
+		maps.Copy(keys, inprocess.NumberedKeys("app/z/", 160, "v"))
 		copyOnce(r, keys)
 		r.Source.Store(inprocess.NumberedKeys("app/a/", 40, "")) // the first chunk alone is no mass deletion
 		storeBulk(r.Source, "app/m/", clitest.BulkKeys, "a")
@@ -355,9 +353,7 @@ func TestNewKeysDoNotHideAMassDeletionFromTheSurvey(t *testing.T) {
 	tier.CI(t)
 	withEachSource(t, "history", func(t *testing.T, r *clitest.Regions) {
 		keys := inprocess.NumberedKeys("app/b/", 50, "v")
-		for key, value := range inprocess.NumberedKeys("app/z/", 150, "v") {
-			keys[key] = value
-		}
+		maps.Copy(keys, inprocess.NumberedKeys("app/z/", 150, "v"))
 		copyOnce(r, keys)
 		r.Source.Store(inprocess.NumberedKeys("app/a/", 30, "new"))
 		r.Source.Store(inprocess.NumberedKeys("app/b/", 50, ""))

@@ -53,7 +53,7 @@ func TestWhoIsJudgedHow(t *testing.T) {
 		{"no Consul", "none", nil, nil, Request{}, "-nodes", ErrDenied},
 		{"not known", "none", consul, nil, Request{Token: "app"}, "try again", ErrNotKnown},
 	} {
-		ac := &Control{Options: Options{Consul: tt.consul}}
+		ac := &Control{Consul: tt.consul}
 		if err := ac.Trust.Set(tt.trust); err != nil {
 			t.Fatal(err)
 		}

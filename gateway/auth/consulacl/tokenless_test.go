@@ -66,7 +66,7 @@ func TestAskTokenlessFindsWhoMayRegister(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		ac := &Control{Options: Options{Consul: consul}}
+		ac := &Control{Consul: consul}
 		if got, err := ac.AskTokenless(t.Context(), "nodes", "gateways"); got.Register != want || err != nil {
 			t.Errorf("the token %q may register: %+v, %v", allowed, got, err)
 		}

@@ -31,12 +31,12 @@ func TestTrust(t *testing.T) {
 		if trust.On() != tt.on || trust.String() != tt.value {
 			t.Errorf("%s: On() = %v, String() = %s", tt.value, trust.On(), trust.String())
 		}
-		for _, from := range strings.Fields(tt.yes) {
+		for from := range strings.FieldsSeq(tt.yes) {
 			if !trust.Has(from) {
 				t.Errorf("%s lacks %s", tt.value, from)
 			}
 		}
-		for _, from := range strings.Fields(tt.no) {
+		for from := range strings.FieldsSeq(tt.no) {
 			if trust.Has(from) {
 				t.Errorf("%s has %s", tt.value, from)
 			}

@@ -14,7 +14,7 @@ import (
 func FromConsul(
 	client *api.Client, gateways, nodes string,
 ) func(context.Context) ([]Entry, bool, error) {
-	gatewayList := &cachedList{service: service{client: client, name: gateways, gateway: true}}
+	gatewayList := &cachedList{client: client, name: gateways, gateway: true}
 	nodeService := service{client: client, name: nodes}
 	return func(ctx context.Context) (all []Entry, whole bool, err error) {
 		g, err := gatewayList.get(ctx)

@@ -11,7 +11,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/hashring"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/placement/placementtest"
 	"ringkv/hashring/protocol/wire"
@@ -60,7 +59,7 @@ func (f *fleet) run(t *testing.T, skews map[string]time.Duration, test func(t *t
 	synctest.Test(t, func(t *testing.T) {
 		snap := new(placement.Snapshot)
 		for _, id := range []string{"a", "b", "c"} {
-			snap.Members = append(snap.Members, placement.Member{Member: hashring.Member{ID: id}, Addr: id})
+			snap.Members = append(snap.Members, placement.Member{ID: id, Addr: id})
 		}
 		view, err := placementtest.NewView(placementtest.Chain(t, 3, "a b c"), snap)
 		if err != nil {

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"ringkv/gateway/core/coordinator"
-	"ringkv/hashring"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/placement/placementtest"
 	"ringkv/hashring/protocol/record"
@@ -37,7 +36,7 @@ func benchmark(b *testing.B, operate func(*coordinator.Coordinator) error) {
 	for _, id := range []string{"a", "b", "c"} {
 		nodes = append(nodes, placement.Node{ID: id, Weight: 1})
 		snap.Members = append(snap.Members,
-			placement.Member{Member: hashring.Member{ID: id, Weight: 1}, Addr: id + ":1"})
+			placement.Member{ID: id, Weight: 1, Addr: id + ":1"})
 	}
 	doc, err := placement.First(nodes, 3, "test")
 	if err != nil {

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"ringkv/gateway/core/coordinator"
-	"ringkv/hashring"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/placement/placementtest"
 	"ringkv/hashring/protocol/record"
@@ -138,7 +137,7 @@ func (c *cluster) viewOf(ids []string) *placement.View {
 	snap := &placement.Snapshot{Changed: time.Now()}
 	for _, id := range slices.Sorted(slices.Values(c.ids)) {
 		snap.Members = append(snap.Members,
-			placement.Member{Member: hashring.Member{ID: id, Weight: 1},
+			placement.Member{ID: id, Weight: 1,
 				Disk: c.nodes[id].diskName(), Addr: id + ":1", Failing: !slices.Contains(ids, id)})
 	}
 	view, err := placementtest.NewView(c.doc, snap)

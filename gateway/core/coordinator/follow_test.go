@@ -39,7 +39,7 @@ func newMirror(t *testing.T, c *cluster, keys int) *mirror {
 }
 
 func (m *mirror) options() coordinator.FollowOptions {
-	return coordinator.FollowOptions{ReadOptions: coordinator.ReadOptions{From: m.from}, KeepsAllFeeds: m.keepsAllFeeds,
+	return coordinator.FollowOptions{From: m.from, KeepsAllFeeds: m.keepsAllFeeds,
 		Cached: func(key string) coordinator.Entry { return m.keys[key] }}
 }
 

@@ -62,7 +62,7 @@ func (r *feedRead) planComparison() *comparison {
 		// process's placement doesn't have may have acknowledged writes.
 		return nil
 	}
-	c := &comparison{Comparison: listmerge.Comparison{Answers: map[int]*wire.SlotReport{}}}
+	c := &comparison{Answers: map[int]*wire.SlotReport{}}
 	c.identities = r.s.Identities()
 	c.nodes = r.s.View.Locate(&placement.ReplicaSet{Nodes: c.identities})
 	asked, witness := map[string]bool{}, map[string]bool{}

@@ -31,14 +31,14 @@ func TestChangesOutliveARollingRestart(t *testing.T) {
 						t.Fatal(err)
 					}
 					c.messages.Wait()
-					for _, id := range strings.Fields(step) {
+					for id := range strings.FieldsSeq(step) {
 						c.kill(id)
 					}
 					mustPut(t, m.co, missed, "missed")
 					if named := m.wantCurrent(step + " is down"); named > 5 {
 						t.Errorf("%s is down: %d keys were named, want only those that have changed", step, named)
 					}
-					for _, id := range strings.Fields(step) {
+					for id := range strings.FieldsSeq(step) {
 						c.start(id)
 					}
 					mustPut(t, m.co, missed, "caught up") // this cluster has no anti-entropy
@@ -93,7 +93,7 @@ func TestARestartedNodeWithOtherRecordsDoesNotRejoin(t *testing.T) {
 			inCluster(t, func(t *testing.T, c *cluster) {
 				m := newMirror(t, c, 3)
 				tt.rec.Version = versionIn(time.Second, 9)
-				for _, id := range strings.Fields(tt.nodes) {
+				for id := range strings.FieldsSeq(tt.nodes) {
 					c.tell(t, id, c.writeOf(tt.rec))
 				}
 				c.restart("a")

@@ -39,7 +39,7 @@ func (d stub) answer(keys int, q asof.Query) (*asof.Answer, error) {
 		}
 		r := replica{}
 		for _, v := range d.versions {
-			r.log = append(r.log, logged{Line: asof.Line{Key: key, Version: record.At(at(v)), Value: make([]byte, d.size)}})
+			r.log = append(r.log, logged{Key: key, Version: record.At(at(v)), Value: make([]byte, d.size)})
 		}
 		lines := r.lines(q)
 		changed := len(lines) > 0 && lines[len(lines)-1].Version.After(q.From)

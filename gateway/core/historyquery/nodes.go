@@ -303,7 +303,7 @@ func newRound(view *placement.View, q asof.Query, self string, up []placement.Ri
 	}
 	for _, n := range slices.Concat(up, view.Down()) {
 		identity := placement.Identity(n.ID, n.Disk)
-		m := placement.Member{Member: hashring.Member{ID: n.ID}, Addr: n.Addr, Disk: n.Disk}
+		m := placement.Member{ID: n.ID, Addr: n.Addr, Disk: n.Disk}
 		switch {
 		case !isReplica(identity):
 			if isKeeper(identity) && n.Since.IsZero() {

@@ -32,7 +32,7 @@ func view(t *testing.T, doc *placement.Document, failing ...string) *placement.V
 	t.Helper()
 	snap := &placement.Snapshot{Changed: at(1)}
 	for _, n := range doc.Nodes {
-		snap.Members = append(snap.Members, placement.Member{Member: hashring.Member{ID: n.ID},
+		snap.Members = append(snap.Members, placement.Member{ID: n.ID,
 			Addr: n.ID + ":1", Disk: n.Disk, Failing: slices.Contains(failing, n.ID)})
 	}
 	v, err := placementtest.NewView(doc, snap)

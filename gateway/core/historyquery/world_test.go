@@ -271,7 +271,7 @@ func (w *world) forget(key string) {
 		r.held, r.least, r.gone = asof.Line{}, watermark, watermark
 	}
 	w.writes[key] = append(w.writes[key],
-		&write{Line: asof.Line{Key: key, Version: watermark, Deleted: true}})
+		&write{Key: key, Version: watermark, Deleted: true})
 }
 
 // settle gets all nodes in sync that are there.

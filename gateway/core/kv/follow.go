@@ -95,7 +95,7 @@ type followedTree struct {
 }
 
 func (f *following) readTree(ctx context.Context, t *followedTree) (err error) {
-	opt := coordinator.FollowOptions{ReadOptions: coordinator.ReadOptions{Values: true, Pass: f.pass},
+	opt := coordinator.FollowOptions{Values: true, Pass: f.pass,
 		Cached: func(key string) coordinator.Entry {
 			if e := t.seen[key]; !e.Deleted() {
 				return e

@@ -15,7 +15,6 @@ import (
 
 	"github.com/hashicorp/consul/api"
 
-	"ringkv/hashring"
 	"ringkv/hashring/base/limits/limitstest"
 	"ringkv/hashring/membership"
 	"ringkv/hashring/placement"
@@ -83,8 +82,8 @@ type watched struct {
 
 func (w watched) View() *placement.View {
 	seen := new(placement.Snapshot)
-	for _, id := range strings.Fields(w.listed) {
-		seen.Members = append(seen.Members, placement.Member{Member: hashring.Member{ID: id}, Addr: id})
+	for id := range strings.FieldsSeq(w.listed) {
+		seen.Members = append(seen.Members, placement.Member{ID: id, Addr: id})
 	}
 	view, err := placementtest.NewView(placementtest.Chain(w.t, 3, "a b c"), seen)
 	if err != nil {
@@ -120,7 +119,7 @@ func TestOnlyTheOwnConsulSpeaksOfSessions(t *testing.T) {
 					return 200, info
 				}
 				var entries []string
-				for _, id := range strings.Fields(listed) {
+				for id := range strings.FieldsSeq(listed) {
 					entries = append(entries, `{"Service":{"Address":"h","Port":1,"Meta":{"node_id":"`+id+`"}}}`)
 				}
 				return 200, "[" + strings.Join(entries, ",") + "]"

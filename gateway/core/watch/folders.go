@@ -72,7 +72,7 @@ func (w *Watcher) Keep(spec foldercache.Spec) (stop func()) {
 // Notify is for a caller that reads a folder's changes itself, and needs no cache. The channel that next returns is closed
 // when a node has reported a change since, or may have failed to. That lasts until stop is called.
 func (w *Watcher) Notify(prefix string) (next func() <-chan struct{}, stop func()) {
-	t := w.join(target{Spec: foldercache.Spec{Prefix: prefix}, folder: true, isUnread: true})
+	t := w.join(target{Prefix: prefix, folder: true, isUnread: true})
 	return func() <-chan struct{} { return t.last.Load().next }, func() { w.leave(t) }
 }
 

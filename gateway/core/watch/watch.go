@@ -227,7 +227,7 @@ type target struct {
 	isUnread bool
 }
 
-func keyTarget(key string) target { return target{Spec: foldercache.Spec{Prefix: key}} }
+func keyTarget(key string) target { return target{Prefix: key} }
 
 // A state is what a read of a key has found.
 type state struct {

@@ -27,7 +27,7 @@ func keptOrDiffers(held, line record.Record) lineResult {
 func (b *batch) noteDifferent(l parsed) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.different = append(b.different, parsed{index: l.index, Record: record.Record{Key: l.Key}})
+	b.different = append(b.different, parsed{index: l.index, Key: l.Key})
 	slices.SortFunc(b.different, func(x, y parsed) int { return cmp.Compare(x.index, y.index) })
 	b.different = b.different[:min(len(b.different), maxDifferent)]
 }

@@ -16,7 +16,6 @@ import (
 	"ringkv/gateway/auth/consulacl"
 	"ringkv/gateway/auth/consulacl/acltest"
 	"ringkv/gateway/httpapi"
-	"ringkv/hashring"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/placement/placementtest"
 	"ringkv/hashring/protocol/record"
@@ -42,7 +41,7 @@ func TestSumsOfNodesAndReadsGiveTheSameSizes(t *testing.T) {
 	var reads, asked atomic.Int64
 	f.Before(func(clustertest.Op, string) error { reads.Add(1); return nil })
 	view, err := placementtest.NewView(placementtest.Chain(t, 1, "a"), &placement.Snapshot{
-		Members: []placement.Member{{Member: hashring.Member{ID: "a", Weight: 1}, Addr: "a:1"}}})
+		Members: []placement.Member{{ID: "a", Weight: 1, Addr: "a:1"}}})
 	if err != nil {
 		t.Fatal(err)
 	}

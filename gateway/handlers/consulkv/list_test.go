@@ -12,7 +12,6 @@ import (
 
 	"ringkv/gateway/core/coordinator"
 	"ringkv/gateway/core/kv"
-	"ringkv/gateway/httpapi"
 	"ringkv/hashring/protocol/record"
 	"ringkv/integration/harness/clustertest"
 )
@@ -219,7 +218,7 @@ func TestLargeValuesAreReadOneByOne(t *testing.T) {
 func wantWholeList(t *testing.T, size func(i int) int) {
 	t.Helper()
 	f := clustertest.NewStore(t)
-	r := newRouterWith(t, f, Options{}, config{Limits: httpapi.Limits{MaxValue: 200_000, MaxInflight: 720_000}})
+	r := newRouterWith(t, f, Options{}, config{MaxValue: 200_000, MaxInflight: 720_000})
 	for i := range 50 {
 		f.Seed(record.Record{Key: fmt.Sprint(i + 10), Value: make([]byte, size(i))})
 	}

@@ -48,7 +48,7 @@ type lockGateway struct {
 func newLockGateways(t *testing.T) (a, b *lockGateway) {
 	cluster, ended := clustertest.New(t), new(sync.Map)
 	start := func() *lockGateway {
-		g := &lockGateway{Store: cluster.NewStore(), fakeSessions: fakeSessions{ended: ended}, t: t}
+		g := &lockGateway{Store: cluster.NewStore(), ended: ended, t: t}
 		g.router = newRouter(t, g.Store, Options{Sessions: &g.fakeSessions})
 		return g
 	}

@@ -148,7 +148,7 @@ func TestRepeatedScansEndThoughTheNodesAgesSayNothing(t *testing.T) {
 		err := coordinator.UntilQuiet(t.Context(), func(p *coordinator.Pass) (bool, error) {
 			passes++
 			f.Fill("other")
-			opt := coordinator.FollowOptions{ReadOptions: coordinator.ReadOptions{Pass: p}}
+			opt := coordinator.FollowOptions{Pass: p}
 			_, err := f.Scan(t.Context(), "app/", opt, func([]coordinator.Entry, string) (bool, error) { return false, nil })
 			return p.IsQuiet(), err
 		})

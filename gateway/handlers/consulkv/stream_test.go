@@ -21,7 +21,7 @@ import (
 // withMemory returns routes whose folder cache has room for nothing, so that all lists are streamed.
 func withMemory(t *testing.T, f *clustertest.Store, bytes int64) *httpapi.Router {
 	return newRouterWith(t, f, Options{},
-		config{Limits: httpapi.Limits{MaxValue: 1000, MaxInflight: bytes}, cacheBytes: 1})
+		config{MaxValue: 1000, MaxInflight: bytes, cacheBytes: 1})
 }
 
 func numbered(format string, n int) (keys []string) {
@@ -109,7 +109,7 @@ func TestListsHoldNoValuesWhileTheyWait(t *testing.T) {
 			f.Seed(record.Record{Key: key, Value: make([]byte, 1000)})
 		}
 		f.Before(func(clustertest.Op, string) error { time.Sleep(time.Millisecond); return nil }) // fake time
-		h := newRouterWith(t, f, Options{}, config{Limits: httpapi.Limits{MaxValue: 512 << 10, MaxInflight: 17 << 16}})
+		h := newRouterWith(t, f, Options{}, config{MaxValue: 512 << 10, MaxInflight: 17 << 16})
 		var clients sync.WaitGroup
 		for range 6 {
 			clients.Go(func() {

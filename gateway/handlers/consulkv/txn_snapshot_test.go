@@ -12,7 +12,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"ringkv/gateway/httpapi"
 	"ringkv/hashring/protocol/record"
 	"ringkv/integration/harness/clustertest"
 )
@@ -21,7 +20,7 @@ import (
 func TestATransactionReadsLargeValues(t *testing.T) {
 	f := clustertest.NewStore(t)
 	const size = 16 << 10
-	h := newRouterWith(t, f, Options{}, config{Limits: httpapi.Limits{MaxValue: size, MaxInflight: 64 * size}})
+	h := newRouterWith(t, f, Options{}, config{MaxValue: size, MaxInflight: 64 * size})
 	var reads []string
 	for i := range 40 {
 		key := fmt.Sprint(i)

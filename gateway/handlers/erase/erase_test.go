@@ -120,7 +120,7 @@ func (c clusterHistory) Changes(_ context.Context, q asof.Query) ([]asof.Line, *
 }
 
 func (c *cluster) erase(ctx context.Context) (erasure.Found, string) {
-	run := &erasureRun{Options: Options{Store: c, History: clusterHistory{c}, DeleteOldCopy: c.deleteOldCopy,
+	run := &erasureRun{Store: c, History: clusterHistory{c}, DeleteOldCopy: c.deleteOldCopy,
 		Log:        slog.New(slog.DiscardHandler),
 		DeletePlan: func(context.Context, string) (bool, error) { return c.isPlanRunning, c.planErr },
 		Nodes: nodeclient.Cluster{View: func() *placement.View { return c.view },
@@ -131,7 +131,7 @@ func (c *cluster) erase(ctx context.Context) (erasure.Found, string) {
 				time.Sleep(time.Second)
 				c.asked, c.request = c.asked+1, *r
 				return c.respond(c.asked - 1)
-			}}}}
+			}}}
 	var found erasure.Found
 	err := run.prepare(ctx, testKey, time.Now())
 	if err == nil {

@@ -15,7 +15,6 @@ import (
 
 	"ringkv/gateway/handlers/consulapi"
 	"ringkv/gateway/httpapi"
-	"ringkv/hashring"
 	"ringkv/hashring/base/humantext"
 	"ringkv/hashring/base/poll"
 	"ringkv/hashring/placement"
@@ -123,7 +122,7 @@ func (e *erasureRun) round(ctx context.Context, view *placement.View) []finding 
 func nodesOf(view *placement.View) []placement.Member {
 	byID := map[string]placement.Member{}
 	for _, n := range slices.Concat(view.Document().Nodes, view.Evicted()) {
-		byID[n.ID] = placement.Member{Member: hashring.Member{ID: n.ID}}
+		byID[n.ID] = placement.Member{ID: n.ID}
 	}
 	for _, m := range view.Members() {
 		// A node that has finished leaving deregisters. One that is still registered has died before that.

@@ -352,7 +352,7 @@ func TestALogIsEmptyIfOnlyMirrorsHaveWritten(t *testing.T) {
 		lastWriter uint64
 		lines      int
 	}{"a mirror": {mirror, 0}, "another writer": {1, 6}} {
-		source := &laterSource{fake: fake{since: noon, most: 2}}
+		source := &laterSource{since: noon, most: 2}
 		for i, writer := range []uint64{mirror, mirror, tt.lastWriter} {
 			key := fmt.Sprint("app/", i)
 			source.lines = append(source.lines, asof.Line{Key: key, Version: minute(1)},

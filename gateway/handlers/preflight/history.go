@@ -114,7 +114,7 @@ type cause struct {
 // deficitOf compares a node's share with its capacity. If the share exceeds both limits, it returns the larger deficit.
 func deficitOf(c asof.Capacity, share capacity.HistoryBytes) (_ deficit, fits bool) {
 	if c.Disabled {
-		return deficit{cause: cause{flag: c.Flag, disabled: true}}, false
+		return deficit{flag: c.Flag, disabled: true}, false
 	}
 	if c.AppendableBytes > 0 && share.Written+share.Replaced <= c.AppendableBytes { // a promise repeats the replaced line
 		return deficit{}, true

@@ -111,7 +111,7 @@ func (p *pagedStream) openRangeIfDue(ctx context.Context) error {
 	if !p.compares || p.comparison.due.IsZero() || began.Before(p.comparison.due) {
 		return nil
 	}
-	r := &openRange{Range: checkpoint.Range{After: p.comparison.after}, sums: map[uint64]checkpoint.Sum{},
+	r := &openRange{After: p.comparison.after, sums: map[uint64]checkpoint.Sum{},
 		folder: digests.Folder{Name: p.folder, Exclude: p.exclude, ExpiresAfter: p.router.Now().Add(expiryMargin).Unix()}}
 	var bytes int64
 	reader := digests.Reader{Store: p.store.Stored, Client: p.client, Memory: p.memory}

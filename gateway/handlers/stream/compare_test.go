@@ -46,7 +46,7 @@ func TestADigestHasTheChangesOfItsBatch(t *testing.T) {
 	value := func(key, value string) record.Record {
 		return record.Record{Key: key, Value: []byte(value), Version: record.Version{HLC: 1}}
 	}
-	c := comparison{open: &openRange{Range: checkpoint.Range{UpTo: []byte("a/m")}, folder: folder, sums: map[uint64]checkpoint.Sum{}}}
+	c := comparison{open: &openRange{UpTo: []byte("a/m"), folder: folder, sums: map[uint64]checkpoint.Sum{}}}
 	for _, rec := range []record.Record{value("a/b", "1"), value("a/c", "1"), value("a/b", "2"), {Key: "a/c", Deleted: true},
 		value("a/z", "1")} {
 		c.noteRecord(rec)
@@ -58,7 +58,7 @@ func TestADigestHasTheChangesOfItsBatch(t *testing.T) {
 
 func TestOnlyAnUnpacedLapAfterACatchUpHasNoPauses(t *testing.T) {
 	for _, c := range []comparison{{}, {isUnpaced: true}, {isUnpaced: true, isRoutine: true}} {
-		c.open = &openRange{Range: checkpoint.Range{UpTo: []byte("a/m")}, took: time.Hour}
+		c.open = &openRange{UpTo: []byte("a/m"), took: time.Hour}
 		c.closeRange()
 		if pauses := time.Until(c.due) > time.Minute; pauses != (c.isRoutine || !c.isUnpaced) {
 			t.Errorf("after a range, the comparison is %+v", c)

@@ -27,7 +27,6 @@ import (
 	"ringkv/gateway/httpapi"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/protocol/asof"
-	"ringkv/hashring/protocol/nodeclient"
 	"ringkv/integration/harness/browser"
 	"ringkv/integration/harness/clustertest"
 )
@@ -85,7 +84,7 @@ func newOperator(t *testing.T, b *browser.Browser, withACLs bool) *operator {
 	ask := func(context.Context, placement.Member, time.Time) (asof.Capacity, error) {
 		return *capacity.Load(), nil
 	}
-	preflight.History{Cluster: nodeclient.Cluster{View: s.Cluster.View, Capacity: ask}}.Mount(r)
+	preflight.History{View: s.Cluster.View, Capacity: ask}.Mount(r)
 	o := &operator{userOf(t, b, r), s, r, capacity}
 	o.onLoad(observed)
 	return o

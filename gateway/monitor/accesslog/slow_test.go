@@ -68,7 +68,7 @@ func TestFailedAndSlowRequestsAreLogged(t *testing.T) {
 	noQuorum := httpapi.QuorumUnavailable.WithDetail("no quorum: n2 didn't answer in time")
 	echo := func(work time.Duration) httpapi.Handler {
 		return func(w http.ResponseWriter, r *http.Request) error {
-			values := httpapi.Values{Limits: httpapi.Limits{MaxValue: 1 << 20, MaxInflight: 8 << 20}}
+			values := httpapi.Values{MaxValue: 1 << 20, MaxInflight: 8 << 20}
 			body, err := values.ReadInto(values.Open(), w, r, 1<<20)
 			time.Sleep(work)
 			httpapi.Send(w, http.StatusOK, body)

@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"ringkv/gateway/core/clusterclock"
-	"ringkv/hashring"
 	"ringkv/hashring/membership"
 	"ringkv/hashring/placement"
 )
@@ -22,7 +21,7 @@ func wantText(t *testing.T, s Status, level Level, parts ...string) {
 func TestTheStatusNamesForeignNodesAndConflicts(t *testing.T) {
 	f := factsOf(t, 3)
 	f.View = f.View.Next(f.View.Document(), &placement.Snapshot{Members: f.View.Members(),
-		Foreign: []placement.Member{{Member: hashring.Member{ID: "x"}, Cluster: "staging:1"}}})
+		Foreign: []placement.Member{{ID: "x", Cluster: "staging:1"}}})
 	wantText(t, Judge(f), Well, "x belongs to another cluster, staging:1")
 	f.Displaced = &membership.Conflict{Trouble: "displaced", Do: "restart"}
 	wantText(t, Judge(f), Well, "displaced", "restart")

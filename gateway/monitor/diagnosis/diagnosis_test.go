@@ -21,7 +21,7 @@ func factsOf(t *testing.T, replicas int) Facts {
 		Copies: coordinator.Copies{Spare: (replicas - 1) / 2, Answered: map[string]bool{}}}
 	for _, id := range strings.Fields("a b c d e")[:max(4, replicas)] {
 		nodes = append(nodes, placement.Node{ID: id, Weight: 1, Zone: "z" + id})
-		snap.Members = append(snap.Members, placement.Member{Member: hashring.Member{ID: id, Weight: 1},
+		snap.Members = append(snap.Members, placement.Member{ID: id, Weight: 1,
 			Addr: id + ":5000", Replicas: replicas})
 		free := int64(90 << 30)
 		f.Reports[id] = &Report{Version: "v1.2.3", Keys: 10_000, Bytes: 4 << 30, Free: &free,

@@ -104,7 +104,7 @@ func (sc *scene) judge(t *testing.T) Status {
 	for word := range strings.FieldsSeq(sc.running) {
 		n := nodeOf(word)
 		snap.Members = append(snap.Members, placement.Member{Addr: n.ID + ":5000", Disk: n.Disk,
-			Member: hashring.Member{ID: n.ID, Weight: 1}, Silent: n.ID == sc.unwell})
+			ID: n.ID, Weight: 1, Silent: n.ID == sc.unwell})
 		f.Reports[n.ID] = &Report{Bytes: 1 << 30}
 	}
 	if sc.facts != nil {

@@ -5,7 +5,6 @@ import (
 	"strings"
 	"testing"
 
-	"ringkv/hashring"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/placement/placementtest"
 	"ringkv/hashring/protocol/wire"
@@ -22,7 +21,7 @@ func inZones(t *testing.T, zones string, replicas int) Facts {
 	for i, letter := range zones {
 		id, zone := fmt.Sprint("n", i+1), strings.Trim(string(letter), "-")
 		nodes = append(nodes, placement.Node{ID: id, Zone: zone, Weight: 1})
-		snap.Members = append(snap.Members, placement.Member{Member: hashring.Member{ID: id, Zone: zone, Weight: 1}, Addr: id + ":1"})
+		snap.Members = append(snap.Members, placement.Member{ID: id, Zone: zone, Weight: 1, Addr: id + ":1"})
 		room := placement.Room{Used: 1 << 30, Free: 99 << 30}
 		f.Copies.Answered[id] = true
 		f.Copies.Conditions[id] = &wire.Condition{DiskSize: 100 << 30, Room: room, Growth: &wire.Growth{Memory: room}}

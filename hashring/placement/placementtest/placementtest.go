@@ -10,7 +10,7 @@ import (
 
 // Nodes returns nodes of weight 1 with these ids.
 func Nodes(ids string) (nodes []placement.Node) {
-	for _, id := range strings.Fields(ids) {
+	for id := range strings.FieldsSeq(ids) {
 		nodes = append(nodes, placement.Node{ID: id, Weight: 1})
 	}
 	return nodes

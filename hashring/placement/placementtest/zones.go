@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/hashring"
 	"ringkv/hashring/placement"
 )
 
@@ -34,7 +33,7 @@ func ZonedView(t testing.TB, down string, sizes ...int) *placement.View {
 	}
 	snap := &placement.Snapshot{Changed: time.Unix(1, 0)}
 	for _, n := range doc.Nodes {
-		snap.Members = append(snap.Members, placement.Member{Member: hashring.Member{ID: n.ID, Zone: n.Zone, Weight: 1},
+		snap.Members = append(snap.Members, placement.Member{ID: n.ID, Zone: n.Zone, Weight: 1,
 			Addr: n.ID + ":1", Failing: strings.Contains(down, n.Zone)})
 	}
 	view, err := NewView(doc, snap)

@@ -17,7 +17,7 @@ func version(seconds int) record.Version { return record.At(at(seconds)) }
 
 // lines reads a text such as "x5 x8 y7-deleted": key x at 5 and at 8, and key y, deleted at 7.
 func lines(text string) (out []Line) {
-	for _, word := range strings.Fields(text) {
+	for word := range strings.FieldsSeq(text) {
 		word, what, _ := strings.Cut(word, "-")
 		seconds, err := strconv.Atoi(word[1:])
 		if err != nil {

@@ -12,7 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/hashring"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/wire"
@@ -71,7 +70,7 @@ func TestOnlyANodesOwnWordCountsForNoPlacement(t *testing.T) {
 
 func nodeAt(s *httptest.Server) placement.Member {
 	return placement.Member{
-		Member: hashring.Member{ID: "a"}, Disk: "1", Addr: s.Listener.Addr().String(),
+		ID: "a", Disk: "1", Addr: s.Listener.Addr().String(),
 	}
 }
 

@@ -162,7 +162,7 @@ func (s *Scan) sum(ctx context.Context, asked []placement.RingNode, q Query) *An
 func (n *Nodes) queryNode(ctx context.Context, node placement.RingNode, q Query) *Answer {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
-	member := placement.Member{Member: hashring.Member{ID: node.ID}, Disk: node.Disk, Addr: node.Addr}
+	member := placement.Member{ID: node.ID, Disk: node.Disk, Addr: node.Addr}
 	a, err := n.query(ctx, member, q)
 	if err != nil {
 		return nil

@@ -78,7 +78,7 @@ var firstView = sync.OnceValues(func() (*placement.View, error) {
 
 // Member returns the registration of a node that passes its check.
 func Member(id string) placement.Member {
-	return placement.Member{Member: hashring.Member{ID: id, Weight: 1}, Addr: id + ":1"}
+	return placement.Member{ID: id, Weight: 1, Addr: id + ":1"}
 }
 
 // New starts the nodes a, b and c, which run until the test ends.

@@ -52,16 +52,16 @@ type check struct {
 }
 
 func newSerfCheck() *check {
-	return &check{health: health{Node: nodeName, CheckID: serfCheckID, Name: "Serf Health Status",
+	return &check{Node: nodeName, CheckID: serfCheckID, Name: "Serf Health Status",
 		Status: api.HealthPassing, Output: "Agent alive and reachable", ServiceTags: []string{},
-		raftIndexes: raftIndexes{bootIndex, bootIndex}}}
+		raftIndexes: raftIndexes{bootIndex, bootIndex}}
 }
 
 // newCheck returns a check of s, or of the node if s is zero. Its error names what isn't supported.
 func newCheck(in api.AgentServiceCheck, s service) (*check, error) {
-	ch := &check{health: health{Node: nodeName, CheckID: in.CheckID, Name: in.Name, Notes: in.Notes,
+	ch := &check{Node: nodeName, CheckID: in.CheckID, Name: in.Name, Notes: in.Notes,
 		Status: cmp.Or(in.Status, api.HealthCritical), ServiceID: s.ID, ServiceName: s.Service,
-		ServiceTags: append([]string{}, s.Tags...)}}
+		ServiceTags: append([]string{}, s.Tags...)}
 	var invalid error
 	parse := func(text string) time.Duration {
 		d, err := time.ParseDuration(cmp.Or(text, "0"))

@@ -134,9 +134,9 @@ func (c *Consul) setMaintenance(r *request) response {
 	case enable && c.checks[id] == nil:
 		reason := cmp.Or(r.query.Get("reason"),
 			"Maintenance mode is enabled for this service, but no reason was provided. This is a default message.")
-		c.putCheck(&check{health: health{Node: nodeName, CheckID: id, Name: "Service Maintenance Mode", Notes: reason,
+		c.putCheck(&check{Node: nodeName, CheckID: id, Name: "Service Maintenance Mode", Notes: reason,
 			Status: api.HealthCritical, Type: "maintenance", ServiceID: s.ID,
-			ServiceName: s.Service, ServiceTags: s.Tags}})
+			ServiceName: s.Service, ServiceTags: s.Tags})
 	case !enable && c.checks[id] != nil:
 		c.removeCheck(id)
 	}

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 
@@ -143,8 +144,8 @@ func (g *rightsGenerator) requests(token string) string {
 		add(token, pick(g.random, "PUT %s < 1", "PUT %s?cas=0 < 1", "DELETE %s", "DELETE %s?cas=1"), key)
 	}
 	add(consultest.Root, "GET ?keys")
-	for i := len(g.names) - 1; i >= 0; i-- { // the keys below a prefix may be gone by then, so that only its rules count
-		if prefix := g.names[i]; prefix != "" && g.random.IntN(3) == 0 {
+	for _, prefix := range slices.Backward(g.names) { // the keys below a prefix may be gone by then, so that only its rules count
+		if prefix != "" && g.random.IntN(3) == 0 {
 			add(token, "PUT /v1/txn < [%s]", operation("delete-tree", prefix))
 		} else {
 			add(token, "DELETE %s?recurse", prefix)

@@ -9,7 +9,7 @@ import (
 // logOf reads changes such as "1=a 2=", where the second is a deletion.
 func logOf(since, changes string) Log {
 	l := Log{Key: "k", Since: since, Call: 100}
-	for _, change := range strings.Fields(changes) {
+	for change := range strings.FieldsSeq(changes) {
 		version, value, _ := strings.Cut(change, "=")
 		l.Changes = append(l.Changes, Change{Version: version, Value: value, Deleted: value == ""})
 	}

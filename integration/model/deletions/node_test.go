@@ -108,7 +108,7 @@ func (n *node) refuses(key, version int) bool {
 
 func (n *node) refusal(key int) vote {
 	r := n.records[key]
-	return vote{record: record{ballot: max(r.version, r.ballot, n.floor)}}
+	return vote{ballot: max(r.version, r.ballot, n.floor)}
 }
 
 func (n *node) prepare(key, ballot int) vote {

@@ -2,6 +2,8 @@ package snapshots
 
 // This file is the gateway's part of a list.
 
+import "slices"
+
 const maxPasses = 10
 
 // A listing is one list.
@@ -149,8 +151,8 @@ func (l *listing) survey(got *responses[report], slot int, nodes nodeSet) (_ pla
 		return found
 	}
 	sets := l.replicas[slot]
-	for epoch := len(sets) - 1; epoch >= 0; epoch-- {
-		inSync := sets[epoch] & having(func(h hold) bool { return h.isInSync(epoch) || !l.has(onlyInSyncAgree) })
+	for epoch, set := range slices.Backward(sets) {
+		inSync := set & having(func(h hold) bool { return h.isInSync(epoch) || !l.has(onlyInSyncAgree) })
 		if inSync.size() >= quorum {
 			return plan{nodes: inSync, sets: sets[epoch : epoch+1]}, true
 		}

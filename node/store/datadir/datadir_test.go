@@ -163,7 +163,7 @@ func TestRefusesWhatItCannotBelieve(t *testing.T) {
 func TestRefusesOtherFormats(t *testing.T) {
 	for _, other := range []int{format - 1, finalFormat + 1} {
 		d := faulty.New()
-		s := stored{Format: other, Identity: Identity{Node: "n1", Disk: "d"}}
+		s := stored{Format: other, Node: "n1", Disk: "d"}
 		s.CRC = s.sum()
 		text, err := json.Marshal(s)
 		if err != nil {

@@ -23,8 +23,8 @@ import (
 func oldLines(since, now time.Time) (lines []store.OldLine) {
 	for key := range 5 {
 		for at := since; at.Before(now); at = at.Add(time.Hour) {
-			l := store.OldLine{Until: at.Add(time.Hour), Line: asof.Line{Key: fmt.Sprint("key", key),
-				Version: record.At(at), Value: []byte(strings.Repeat("v", 50)), Size: 50}}
+			l := store.OldLine{Until: at.Add(time.Hour), Key: fmt.Sprint("key", key),
+				Version: record.At(at), Value: []byte(strings.Repeat("v", 50)), Size: 50}
 			if l.Until.After(now) {
 				l.Until = time.Time{}
 			}
@@ -207,9 +207,9 @@ func TestCopiesOfDamage(t *testing.T) {
 	s := mustOpen(t, faulty.New(), small())
 	since := time.Now().Add(-time.Hour)
 	lines := []store.OldLine{
-		{Line: asof.Line{Key: "k", Version: record.At(since.Add(1e9)), Value: []byte("one"), Size: 3}},
-		{Line: asof.Line{Key: "k", Version: record.At(since.Add(2e9)), Damaged: true, Size: 3}},
-		{Line: asof.Line{Key: "k", Version: record.At(since.Add(3e9)), Deleted: true}},
+		{Key: "k", Version: record.At(since.Add(1e9)), Value: []byte("one"), Size: 3},
+		{Key: "k", Version: record.At(since.Add(2e9)), Damaged: true, Size: 3},
+		{Key: "k", Version: record.At(since.Add(3e9)), Deleted: true},
 	}
 	made, err := s.KeepPast(t.Context(), since, sequence(lines, nil))
 	if err != nil {

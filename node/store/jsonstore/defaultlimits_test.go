@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/record"
 	"ringkv/node/store"
 	"ringkv/node/store/disk/faulty"
@@ -25,8 +24,8 @@ func TestABackfillDropsValuesOnlyForLackOfDiskSpace(t *testing.T) {
 		var lines []store.OldLine
 		for i := range accidentDisk / 5 / beatSize {
 			at := since.Add(time.Duration(i+1) * time.Second)
-			lines = append(lines, store.OldLine{Until: at.Add(time.Second), Line: asof.Line{Key: busyKey,
-				Version: record.At(at), Size: beatSize, Value: bytes.Repeat([]byte{'v'}, beatSize)}})
+			lines = append(lines, store.OldLine{Until: at.Add(time.Second), Key: busyKey,
+				Version: record.At(at), Size: beatSize, Value: bytes.Repeat([]byte{'v'}, beatSize)})
 		}
 		_, err := b.KeepPast(t.Context(), since, sequence(lines, nil))
 		if got := b.Stats(); err != nil || got.PastSince.After(since) || (got.PastDropped > 0) != (free > 0) {

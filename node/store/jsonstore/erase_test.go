@@ -139,8 +139,8 @@ func testErasure(t *testing.T, history, restartEvery time.Duration) {
 	q := newQuietStore(t, func(o *Options) { o.History = history })
 	q.restartEvery = restartEvery
 	if history > 0 {
-		old := store.OldLine{Line: asof.Line{Key: "copied", Version: record.At(time.Now().Add(-time.Minute)),
-			Value: []byte("backfilled")}, Until: time.Now()}
+		old := store.OldLine{Key: "copied", Version: record.At(time.Now().Add(-time.Minute)),
+			Value: []byte("backfilled"), Until: time.Now()}
 		_, err := q.KeepPast(t.Context(), time.Now().Add(-history),
 			func(yield func(store.OldLine, error) bool) { yield(old, nil) })
 		if err != nil {

@@ -100,7 +100,7 @@ func visitCandidates(ctx context.Context, f disk.File, candidates []candidate, v
 		}
 		if !p.HeadOK { // it has gone bad since the index was written, and counts as a damaged old value of that key
 			p.Line = jsonl.Line{Kind: jsonl.KindRecord, HeadOK: true,
-				Record: record.Record{Key: c.key, Version: record.Version{HLC: 1}}}
+				Key: c.key, Version: record.Version{HLC: 1}}
 		}
 		if !visit(&p) || ctx.Err() != nil {
 			break

@@ -98,8 +98,8 @@ func resealed(line []byte) []byte {
 		return fmt.Appendf(nil, "%08x", crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)))
 	}
 	out := bytes.Clone(line)
-	if at := bytes.Index(out, []byte(`,"head_crc":"`)); at >= 0 {
-		copy(out[at+len(`,"head_crc":"`):], sum(out[:at]))
+	if before, after, ok := bytes.Cut(out, []byte(`,"head_crc":"`)); ok {
+		copy(after, sum(before))
 	}
 	at := len(out) - 1 - len(`,"crc":"01234567"}`)
 	copy(out[at+len(`,"crc":"`):], sum(out[:at]))

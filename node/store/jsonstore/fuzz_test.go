@@ -20,7 +20,7 @@ func FuzzReplay(f *testing.F) {
 	one := lineAt(record.Record{Key: "a", Version: record.Version{HLC: 1}, Value: []byte("v")},
 		jsonl.Unbatched)
 	two := jsonl.Line{Kind: jsonl.KindState, Slot: 3, Pos: jsonl.BatchPos{Batch: 2, Line: 1, Of: 1},
-		Record: record.Record{Value: []byte(`{}`)}}
+		Value: []byte(`{}`)}
 	both := two.AppendTo(one.AppendTo(nil))
 	f.Add([]byte{0x11, 0x21, 0x32, 0x36, 0xff, 0x41}, both, false)
 	f.Add([]byte{0x11, 0x36, 0x41, 0xfe, 0x51, 0x51}, append(both, make([]byte, 40)...), true)

@@ -3,6 +3,7 @@ package jsonstore
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"ringkv/hashring"
 	"ringkv/node/store/disk"
@@ -30,8 +31,7 @@ func (s *Store) purge(ctx context.Context) error {
 	}
 	s.purged = examined
 	var errs []error
-	for i := len(files) - 1; i >= 0; i-- {
-		src := files[i]
+	for _, src := range slices.Backward(files) {
 		if examined[src.ident].revision == revision || !s.mayHaveVoidLines(src) {
 			continue
 		}

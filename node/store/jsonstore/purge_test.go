@@ -103,7 +103,7 @@ func TestABackfillIsPurgedOnceNoStateCanNameIt(t *testing.T) {
 	m := newMovingStore(t, unlimitedHistory)
 	since := m.clock.Add(-time.Hour)
 	backfill := func(value string) time.Time {
-		line := store.OldLine{Line: asof.Line{Key: "k", Version: record.At(since), Value: []byte(value)}}
+		line := store.OldLine{Key: "k", Version: record.At(since), Value: []byte(value)}
 		made, err := m.KeepPast(t.Context(), since, sequence([]store.OldLine{line}, nil))
 		if err != nil {
 			t.Fatal(err)

@@ -141,7 +141,7 @@ func (d *datedStore) backfill(rng *rand.Rand, since time.Time) {
 			for i, r := range all[:len(all)-1] {
 				r.Version.Writer += rng.Uint64N(2)
 				yield(store.OldLine{Until: all[i+1].Version.Time(),
-					Line: asof.Line{Key: key, Version: r.Version, Deleted: r.Deleted, Value: r.Value}}, nil)
+					Key: key, Version: r.Version, Deleted: r.Deleted, Value: r.Value}, nil)
 			}
 		}
 	})
@@ -348,7 +348,7 @@ func TestAnEndedFileStillDeletesABackfilledValue(t *testing.T) {
 	d.churn(10)
 	first := d.written["token/1"][0]
 	made, err := d.KeepPast(t.Context(), began, func(yield func(store.OldLine, error) bool) {
-		yield(store.OldLine{Line: asof.Line{Key: first.Key, Version: first.Version, Value: first.Value}}, nil)
+		yield(store.OldLine{Key: first.Key, Version: first.Version, Value: first.Value}, nil)
 	})
 	d.check(err)
 	d.counts.Copied = made

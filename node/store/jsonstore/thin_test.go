@@ -292,7 +292,7 @@ func TestABackfillOfABusyKeyLeavesRoomForOtherKeys(t *testing.T) {
 			at := since.Add(time.Duration(i+1) * time.Second)
 			r := record.Record{Key: key, Version: record.At(at), Value: bytes.Repeat([]byte{'v'}, size)}
 			lines = append(lines, store.OldLine{Until: at.Add(time.Second),
-				Line: asof.Line{Key: key, Version: r.Version, Size: size, Value: r.Value}})
+				Key: key, Version: r.Version, Size: size, Value: r.Value})
 			written = append(written, r)
 		}
 	}

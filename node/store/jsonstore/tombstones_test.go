@@ -168,7 +168,7 @@ func TestForgottenTombstoneShadowsAnOlderValue(t *testing.T) {
 			f.forget("k")
 			f.compact(2)
 			f.wantLine(`"deleted":true`, false)
-			if at := f.store.index.Locate(&jsonl.Line{Record: record.Record{Key: "k"}}); at.Seg != 0 {
+			if at := f.store.index.Locate(&jsonl.Line{Key: "k"}); at.Seg != 0 {
 				t.Errorf("the index still points to %+v", at)
 			}
 			if _, _, n := f.store.index.Counts(); n != 0 {

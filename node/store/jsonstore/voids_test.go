@@ -25,7 +25,7 @@ func valueAt(minute int, value string) record.Record {
 
 func amendedBatches() []store.Batch {
 	void := func(minute int) store.Void {
-		return store.Void{Place: asof.Place{Key: "k", Version: at(minute)}, ReplacedBy: at(9)}
+		return store.Void{Key: "k", Version: at(minute), ReplacedBy: at(9)}
 	}
 	return []store.Batch{
 		{Voids: []store.Void{void(1)}, Records: []record.Record{valueAt(1, "loser")}},
@@ -116,8 +116,8 @@ func TestABackfillKeepsVoidsInTheNewestFormat(t *testing.T) {
 	o.Now, o.HistoryBytes, o.HistoryBegan = clock.now, 1<<30, clock.Time
 	s := mustOpen(t, d, o)
 	made, err := s.KeepPast(t.Context(), clock.AddDate(0, 0, -1), sequence([]store.OldLine{
-		{Line: asof.Line{Key: "k", Version: at(1), Value: []byte("old")}},
-		{Line: asof.Line{Key: "k", Version: at(2), Deleted: true, Void: true}},
+		{Key: "k", Version: at(1), Value: []byte("old")},
+		{Key: "k", Version: at(2), Deleted: true, Void: true},
 	}, nil))
 	if got := historyOfK(t, s, store.Counts{Copied: made}); err != nil || got != "1=old 2=void" {
 		t.Errorf("KeepPast = %v, and history has %q", err, got)

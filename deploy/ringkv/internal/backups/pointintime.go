@@ -402,7 +402,7 @@ func (c *Copy) resolve(base record.Record, o override) Entry {
 	case (o.IsFuture || baseIsFuture) && !o.IsSaved:
 		return Entry{Record: base, IsFuture: base.Key != ""}
 	case o.Key == "" && base.Version.After(c.at), o.Existed:
-		return Entry{Record: record.Record{Key: key}, Unknown: valueUnsaved}
+		return Entry{Key: key, Unknown: valueUnsaved}
 	case o.Key == "":
 		return Entry{Record: base}
 	case o.Change == nil || o.Change.isDeletion() || o.Change.EndsWithSession:
@@ -412,5 +412,5 @@ func (c *Copy) resolve(base record.Record, o override) Entry {
 	case base.Version == o.Change.known():
 		return Entry{Record: base}
 	}
-	return Entry{Record: record.Record{Key: o.Key}, Unknown: valueDropped}
+	return Entry{Key: o.Key, Unknown: valueDropped}
 }

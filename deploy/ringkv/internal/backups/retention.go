@@ -43,7 +43,7 @@ func Prune(ctx context.Context, newest Source, now time.Time, keepDays int) (p P
 	}
 	at := inv.indexOf(newest.Name)
 	if at < 0 { // the lists of some services lag
-		b := &backup{stored: stored{name: newest.Name, time: now}}
+		b := &backup{name: newest.Name, time: now}
 		b.size, at, inv.all = inv.labelOf(ctx, b).size, len(inv.all), append(inv.all, b)
 	}
 	old, oldChanges, err := inv.expired(ctx, now, keepDays)
@@ -82,7 +82,7 @@ func FreeSpace(ctx context.Context, in blobstore.Place, failed *Draft, now time.
 		inv.spareBeside(ctx, b, old, spared)
 	}
 	if failed != nil && failed.label.keys > 0 {
-		b := &backup{stored: stored{time: now, size: failed.label.size}, label: failed.label, keys: failed.keys,
+		b := &backup{time: now, size: failed.label.size, label: failed.label, keys: failed.keys,
 			isOpened: true, isParsed: true}
 		inv.all = append(inv.all, b)
 		inv.spareBeside(ctx, b, old, spared)

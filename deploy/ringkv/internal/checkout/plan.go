@@ -136,7 +136,7 @@ func (c *Checkout) Compare(now record.Record, in Scope) error {
 		c.Spared++
 		return nil
 	}
-	s := Step{Change: changeset.Change{Key: now.Key, Version: now.Known(), Delete: !hasFile}, Now: now, file: f}
+	s := Step{Key: now.Key, Version: now.Known(), Delete: !hasFile, Now: now, file: f}
 	if in.IsLocked != nil && in.IsLocked(now) {
 		s.Now.Value = nil
 		c.Locked = append(c.Locked, s)
@@ -176,7 +176,7 @@ func (c *Checkout) Plan(maxBytes int64, in Scope) (_ []Step, err error) {
 		if err := c.checkNewKey(key, in); err != nil {
 			return nil, err
 		}
-		c.note(Step{Change: changeset.Change{Key: key}, file: c.files[key]}, in)
+		c.note(Step{Key: key, file: c.files[key]}, in)
 	}
 	clear(c.files)
 	if err := CheckFits(c.count, c.oldBytes, c.newBytes, maxBytes); err != nil && !in.KeyByKey {

@@ -127,7 +127,7 @@ func Decoding[T any](do func(T) error) func(line []byte) error {
 
 // Truncated returns the error for a response body that ended early. A retry may succeed.
 func Truncated(err error) error {
-	return &Failure{Problem: Problem{Detail: "the response breaks off: " + err.Error()}, Transient: true}
+	return &Failure{Detail: "the response breaks off: " + err.Error(), Transient: true}
 }
 
 // FetchJSON decodes the body of a response, and also returns it as it came.

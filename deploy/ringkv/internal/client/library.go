@@ -127,11 +127,11 @@ func (c *Client) explain(ctx context.Context, r Request, err error) error {
 		return context.Cause(ctx)
 	case e.Response != nil && isRedirect(e.Response):
 		return &Failure{NoEffect: true,
-			Problem: Problem{Detail: c.hosts() + ": " + e.Detail + " with " + c.names.address()}}
+			Detail: c.hosts() + ": " + e.Detail + " with " + c.names.address()}
 	case e.Response != nil:
 		return c.explainResponse(r, e)
 	case isNetwork:
 		return c.unreachable(network, e.Unknown)
 	}
-	return &Failure{Problem: Problem{Name: e.Name, Detail: e.Detail}, Transient: e.Retryable, NoEffect: !e.Unknown}
+	return &Failure{Name: e.Name, Detail: e.Detail, Transient: e.Retryable, NoEffect: !e.Unknown}
 }

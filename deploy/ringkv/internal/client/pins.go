@@ -15,10 +15,10 @@ import (
 // This file rejects a gateway of 0.13 that still has -consul-keys. Under those names, its exports and its history have
 // values that no client of Consul's API has seen, and the commands would take them for current ones.
 
-var errPins = &Failure{NoEffect: true, Problem: Problem{Detail: "this cluster still has -consul-keys, which this ringkv " +
+var errPins = &Failure{NoEffect: true, Detail: "this cluster still has -consul-keys, which this ringkv " +
 	"doesn't support. On 0.13, add each of those folders to -from-consul at all gateways, and then remove -consul-keys. " +
 	"The changelog has other steps for a folder inside an adopted one, for other prefixes, for suffixes, and for a cluster " +
-	"that is upgraded already. Until then, use the ringkv of 0.13"}}
+	"that is upgraded already. Until then, use the ringkv of 0.13"}
 
 // rejectPins returns errPins if the response to a read may have such values. It sends requests only if that response
 // says that Consul has some of the keys.

@@ -55,9 +55,9 @@ func (c *Client) proxyFailure(r Request, resp *http.Response) *Failure {
 // proxies drop their route while no gateway is healthy.
 func (c *Client) foreignNotFound(r Request) *Failure {
 	return &Failure{Status: http.StatusNotFound, FromProxy: true, NoEffect: true, Transient: c.reached.Load(),
-		Problem: Problem{Detail: fmt.Sprintf("%s responds with 404 to %s, and is no gateway of ringkv, but perhaps a Consul "+
+		Detail: fmt.Sprintf("%s responds with 404 to %s, and is no gateway of ringkv, but perhaps a Consul "+
 			"agent, or a proxy without a healthy gateway: check the proxy's gateways, or name a gateway with %s",
-			c.hosts(), output.Printable(r.Path+r.Key), c.names.address())}}
+			c.hosts(), output.Printable(r.Path+r.Key), c.names.address())}
 }
 
 // LacksRoute reports whether err is ringkv's own 404, such as a node's for a route that only gateways have.

@@ -201,7 +201,7 @@ func (p *GuardedPlan) StepFor(ctx context.Context, next Proposal) (*plan.Step, e
 		}
 	}
 	if locked != "" {
-		return &plan.Step{Change: changeset.Change{Key: s.Key}, Spared: true, Skip: !next.Optional,
+		return &plan.Step{Key: s.Key, Spared: true, Skip: !next.Optional,
 			Action: LeaveAlone, Reason: locked, Note: "-"}, nil
 	}
 	if err := CheckNewName(written.Key); err != nil && !now.Exists() {
@@ -257,7 +257,7 @@ func (p *GuardedPlan) describe(ctx context.Context, s *plan.Step, written change
 	next, is, _, err := keyspace.Compare(ctx, p.Gateway, after, before)
 	if err == nil {
 		s.Diff, err = p.Diffs.Of(ctx, p.Call, p.ShowsDiffs(),
-			keyspace.Comparison{Change: keyspace.Change{Was: before, Is: after}, Old: is, New: next})
+			keyspace.Comparison{Was: before, Is: after, Old: is, New: next})
 	}
 	if err != nil {
 		return err

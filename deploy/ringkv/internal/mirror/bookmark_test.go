@@ -16,7 +16,7 @@ func TestOnlyOnceUsesTheBookmarkOfALargeCompleteCopy(t *testing.T) {
 		"a refused deletion":      func(r *run) { r.at.DeletionRefused = true },
 		"no comparison for a day": func(r *run) { r.at.Equal = time.Now().Add(-25 * time.Hour) },
 	} {
-		r := &run{Options: Options{Once: true}, at: checkpoint.Checkpoint{Keys: smallCopy + 1, Equal: time.Now(), Bookmark: "b"}}
+		r := &run{Once: true, at: checkpoint.Checkpoint{Keys: smallCopy + 1, Equal: time.Now(), Bookmark: "b"}}
 		edit(r)
 		if got := r.usableBookmark(); (got == "b") != (name == "") {
 			t.Errorf("with %q, the bookmark is %q", name, got)

@@ -23,7 +23,7 @@ func TestMerge(t *testing.T) {
 		p.bytes, p.endsBatch = bytes, true
 		return p
 	}
-	page := func() *part { return &part{page: new(keyRange), partEnd: partEnd{endsBatch: true}} }
+	page := func() *part { return &part{page: new(keyRange), endsBatch: true} }
 	for name, test := range map[string]struct {
 		parts []*part
 		want  int
@@ -34,8 +34,8 @@ func TestMerge(t *testing.T) {
 		"a page first":        {[]*part{page(), of(1, 1)}, 1},
 		"a page later":        {[]*part{of(1, 1), of(1, 1), page()}, 2},
 		"an unfinished batch": {[]*part{of(1, 1), newPart()}, 1},
-		"a digest":            {[]*part{of(1, 1), {digest: new(checkpoint.Digest), partEnd: partEnd{endsBatch: true}}, of(1, 1)}, 2},
-		"another cluster":     {[]*part{of(1, 1), {partEnd: partEnd{cluster: "other", endsBatch: true}}}, 1},
+		"a digest":            {[]*part{of(1, 1), {digest: new(checkpoint.Digest), endsBatch: true}, of(1, 1)}, 2},
+		"another cluster":     {[]*part{of(1, 1), {cluster: "other", endsBatch: true}}, 1},
 	} {
 		keys := 0
 		for i, p := range test.parts[:test.want] {

@@ -140,7 +140,7 @@ func (s *splitter) addLine(text []byte) (*part, error) {
 	}
 	switch key := line.Key + string(line.KeyBase64); {
 	case line.Error != "":
-		return nil, &client.Failure{Problem: client.Problem{Name: line.Error, Detail: line.Detail}, Transient: line.Retryable}
+		return nil, &client.Failure{Name: line.Error, Detail: line.Detail, Transient: line.Retryable}
 	case line.Filtered:
 		return nil, fmt.Errorf("the token can't read all keys of %s, and the others would look deleted, so the mirror "+
 			"stops. Set RINGKV_FROM_TOKEN to a token that can read them all", Name(s.From))

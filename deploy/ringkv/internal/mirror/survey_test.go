@@ -8,7 +8,7 @@ import (
 
 // In a folder that is in use, some keys are deleted after the first copy has stored them.
 func TestAFewDeletionsDuringTheFirstCopyCauseNoSurvey(t *testing.T) {
-	r, b := &run{Options: Options{MaxDelete: 50}}, newBatch()
+	r, b := &run{MaxDelete: 50}, newBatch()
 	r.advanceWindow(b) // the copy is still empty
 	r.at = checkpoint.Checkpoint{Cluster: "source", Keys: 10_000, Partial: true}
 	for lost, want := range map[int]bool{1: false, 2000: true} {
@@ -20,7 +20,7 @@ func TestAFewDeletionsDuringTheFirstCopyCauseNoSurvey(t *testing.T) {
 
 func TestAStoppedMirrorCountsNothingIfItMayDeleteAll(t *testing.T) {
 	for maxDelete, want := range map[int]bool{50: true, 100: false} {
-		r := &run{Options: Options{MaxDelete: maxDelete}}
+		r := &run{MaxDelete: maxDelete}
 		r.at = checkpoint.Checkpoint{Cluster: "source", Keys: 10_000, DeletionRefused: true, RefusedMaxDelete: 50}
 		if got := r.needsSurvey(new(batch), &effect{keys: 2000}); got != want {
 			t.Errorf("needsSurvey() = %v with -max-delete %d, want %v", got, maxDelete, want)

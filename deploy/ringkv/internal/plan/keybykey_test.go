@@ -37,7 +37,7 @@ func TestKeyByKeyBoundsKeysAndBytesInFlight(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			var begun atomic.Int64
 			answer := make(chan struct{})
-			p := Plan{Env: Env{Printer: output.Printer{Console: &output.Console{Err: io.Discard}, Quiet: true}},
+			p := Plan{Console: &output.Console{Err: io.Discard}, Quiet: true,
 				route: blockedRoute{write: func() {
 					begun.Add(1)
 					<-answer

@@ -36,8 +36,8 @@ type Round struct {
 // only which slots are looked at.
 func (ls *Layouts) NewRound(view *placement.View, quorum func(replicas int) int, only func(slot int) bool) *Round {
 	nodes := len(view.Document().Nodes)
-	return &Round{Survey: Survey{View: view, Parts: make(map[string]*Answer, nodes), answers: make([]*Answer, 0, nodes),
-		Later: map[int]*placement.ReplicaSet{}, quorum: quorum, only: only, layouts: ls}}
+	return &Round{View: view, Parts: make(map[string]*Answer, nodes), answers: make([]*Answer, 0, nodes),
+		Later: map[int]*placement.ReplicaSet{}, quorum: quorum, only: only, layouts: ls}
 }
 
 // Limit returns how many keys to ask of a node with so many slots, if the round is to have about wanted

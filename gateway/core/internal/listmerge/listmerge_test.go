@@ -95,7 +95,7 @@ func TestLateAnswerSparesReads(t *testing.T) {
 	for _, id := range []string{"a", "b", "c"} {
 		nodes = append(nodes, placement.Node{ID: id, Weight: 1})
 		snap.Members = append(snap.Members,
-			placement.Member{Addr: id, Member: hashring.Member{ID: id, Weight: 1}})
+			placement.Member{Addr: id, ID: id, Weight: 1})
 	}
 	doc, err := placement.First(nodes, 3, "test")
 	if err != nil {

@@ -4,7 +4,6 @@ import (
 	"testing"
 	"time"
 
-	"ringkv/hashring"
 	"ringkv/hashring/placement"
 	"ringkv/hashring/placement/placementtest"
 	"ringkv/hashring/protocol/wire"
@@ -14,7 +13,7 @@ import (
 func TestOnlyAWholeReplicaOfTheLatestEpochStandsIn(t *testing.T) {
 	doc := viewOf(t, "abc ade").Document()
 	view, err := placementtest.NewView(doc, &placement.Snapshot{Members: []placement.Member{
-		{Member: hashring.Member{ID: "a", Weight: 1}, Addr: "a:1"}}})
+		{ID: "a", Weight: 1, Addr: "a:1"}}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -50,7 +50,7 @@ func TestLocksHasOnlyKeysThatTheClientMayRead(t *testing.T) {
 	router := httpapi.NewRouter(prometheus.NewRegistry(), quiet)
 	router.Access = acltest.Start(t, "none", acltest.NewConsul(map[string]acltest.Rules{
 		"app": {"app/": consulacl.Read}, "db": {"db/": consulacl.Read}, "all": {"": consulacl.Read}}))
-	o := &overview{Options: Options{Program: &program.Program{Source: source}, Nodes: nodeclient.New(wire.Dial)},
+	o := &overview{Program: &program.Program{Source: source}, Nodes: nodeclient.New(wire.Dial),
 		router: router}
 	router.Get("/locks", o.showLocks)
 	for token, want := range map[string]map[string]string{

@@ -63,7 +63,7 @@ func TestOpeningsFromRegistrations(t *testing.T) {
 	p := &program.Program{Consul: &settings.Consul{Client: client},
 		Access: acltest.Start(t, "any", acltest.NewConsul(map[string]acltest.Rules{"anonymous": {}}))}
 	p.Service = "ringkv-node"
-	o := &overview{Options: Options{Program: p, ID: "g1"}, accessInConsul: cached.New[struct{}, exposure.Facts](0)}
+	o := &overview{Program: p, ID: "g1", accessInConsul: cached.New[struct{}, exposure.Facts](0)}
 	expect := func(when, want string) {
 		t.Helper()
 		if got := fmt.Sprint(exposure.Find(o.registeredAccess())); got != want {

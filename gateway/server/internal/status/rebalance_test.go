@@ -21,7 +21,7 @@ func moving(t *testing.T, passing string, lists ...string) *placement.View {
 	var doc *placement.Document
 	for _, l := range lists {
 		var nodes []placement.Node
-		for _, id := range strings.Fields(l) {
+		for id := range strings.FieldsSeq(l) {
 			nodes = append(nodes, placement.Node{ID: id, Weight: 1, Disk: "1"})
 		}
 		var err error
@@ -35,9 +35,9 @@ func moving(t *testing.T, passing string, lists ...string) *placement.View {
 		}
 	}
 	snap := &placement.Snapshot{}
-	for _, id := range strings.Fields(passing) {
+	for id := range strings.FieldsSeq(passing) {
 		snap.Members = append(snap.Members, placement.Member{
-			Member: hashring.Member{ID: id, Weight: 1}, Addr: id + ":1", Disk: "1", Replicas: 3,
+			ID: id, Weight: 1, Addr: id + ":1", Disk: "1", Replicas: 3,
 		})
 	}
 	view, err := placementtest.NewView(doc, snap)

@@ -49,8 +49,7 @@ func (o *overview) findNamesakes(ctx context.Context, view *placement.View) map[
 	for _, pair := range pairs {
 		var note membership.RosterNode
 		if json.Unmarshal(pair.Value, &note) == nil && !view.Document().Knows(placement.Identity(note.ID, note.Disk)) {
-			m := placement.Member{Addr: note.Addr, Disk: note.Disk}
-			m.ID = note.ID
+			m := placement.Member{ID: note.ID, Addr: note.Addr, Disk: note.Disk}
 			noted = append(noted, m)
 		}
 	}

@@ -2,7 +2,6 @@ package keydir
 
 import (
 	"ringkv/hashring"
-	"ringkv/hashring/protocol/record"
 	"ringkv/node/store/jsonstore/internal/jsonl"
 )
 
@@ -36,7 +35,7 @@ func (x *Index) CopySlotLines(inRun map[uint32]bool, first int, add func(Positio
 		t.mu.RLock()
 		if inRun[t.lines[stateLine].Seg] {
 			add(Position{slot, -1 - stateLine},
-				jsonl.Line{Kind: jsonl.KindState, Slot: slot, Record: record.Record{Value: t.state}})
+				jsonl.Line{Kind: jsonl.KindState, Slot: slot, Value: t.state})
 		}
 		if inRun[t.lines[droppedLine].Seg] && first > 1 {
 			add(Position{slot, -1 - droppedLine}, jsonl.Line{Kind: jsonl.KindDropped, Slot: slot})

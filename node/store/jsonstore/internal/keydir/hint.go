@@ -137,7 +137,7 @@ func (h *Hint) each(fn func(*item)) bool {
 		if len(b) < itemFixed {
 			return false
 		}
-		it = item{Line: jsonl.Line{Kind: b[0], HeadOK: true, OK: true},
+		it = item{Kind: b[0], HeadOK: true, OK: true,
 			at: Location{Off: order.Uint32(b[1:]), Size: order.Uint32(b[5:])}}
 		n := int(order.Uint32(b[9:]))
 		b = b[itemFixed:]

@@ -70,7 +70,7 @@ func TestAHintIsWrittenInChunks(t *testing.T) {
 	var filled Hint
 	filled.Size = 1 << 30
 	for i := range 100_000 {
-		filled.addRecord(Entry{Location: Location{Off: uint32(i), Size: 1},
+		filled.addRecord(Entry{Off: uint32(i), Size: 1,
 			Version: record.Version{HLC: 1}}, 0, fmt.Sprint("key", i), 1, 0)
 	}
 	if n := x.LoadHint(1, &filled, nil); n != 100_000 {

@@ -7,7 +7,6 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"ringkv/hashring/protocol/asof"
 	"ringkv/hashring/protocol/record"
 	"ringkv/node/store"
 	"ringkv/node/store/jsonstore/internal/jsonl"
@@ -22,7 +21,7 @@ func defaultLimit(o *Options) { o.MaxBytes, o.FollowsData = baseLimit, true }
 
 func oldLine(key string, from, until time.Time) store.OldLine {
 	value := fmt.Appendf(nil, "%*s", lineBytes-150, "")
-	return store.OldLine{Until: until, Line: asof.Line{Key: key, Version: record.At(from), Value: value, Size: len(value)}}
+	return store.OldLine{Until: until, Key: key, Version: record.At(from), Value: value, Size: len(value)}
 }
 
 // deletion returns the values of keys that were all deleted at one time.
@@ -163,7 +162,7 @@ func TestTheTimelineFindsThePeakSize(t *testing.T) {
 			}
 			timeline.add(l, v.bytes)
 		}
-		timeline.add(store.OldLine{Line: asof.Line{Key: "tombstone", Deleted: true}}, 100)
+		timeline.add(store.OldLine{Key: "tombstone", Deleted: true}, 100)
 		if got := timeline.peak(); got != tt.want {
 			t.Errorf("%s: the peak is %d, want %d", name, got, tt.want)
 		}

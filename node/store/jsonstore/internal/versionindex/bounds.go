@@ -89,7 +89,7 @@ func (c *Collector) Needs(b Bounds) bool {
 // Revise looks in further files for what supersedes some entries of the page, which are up to From and in order. It has
 // searchAll run a collector of its own over those files. It overwrites the entries that are superseded, and returns them.
 func (c *Collector) Revise(entries []*Entry, searchAll func(*Collector) error) (revised []*Entry, _ error) {
-	other := &Collector{Query: asof.Query{From: c.From, To: c.From, Most: len(entries)}}
+	other := &Collector{From: c.From, To: c.From, Most: len(entries)}
 	byKey := make(map[string]*Entry, len(entries))
 	for _, e := range entries {
 		other.keys = append(other.keys, e.Key)

@@ -20,9 +20,9 @@ import (
 // randomEntry has one of some keys, a few of which are long.
 func randomEntry(rng *rand.Rand, keys int) Entry {
 	n := rng.IntN(keys)
-	c := Entry{Off: rng.Uint32(), Length: rng.Uint32(), Line: asof.Line{
+	c := Entry{Off: rng.Uint32(), Length: rng.Uint32(),
 		Key:     fmt.Sprint("app/", n/10, "/", n, strings.Repeat("k", n%20/19*5000)),
-		Version: record.Version{HLC: rng.Uint64N(1000) + 1, Writer: rng.Uint64()}}}
+		Version: record.Version{HLC: rng.Uint64N(1000) + 1, Writer: rng.Uint64()}}
 	switch rng.IntN(5) {
 	case 0:
 		c.NoValue = true
@@ -160,10 +160,10 @@ func TestIndexesSkipVersions(t *testing.T) {
 	tier.CI(t)
 	var all []Entry
 	for i := range 100_000 {
-		all = append(all, Entry{Line: asof.Line{Key: "hot", Version: at(i + 1)}})
+		all = append(all, Entry{Key: "hot", Version: at(i + 1)})
 	}
 	for i := range 10 {
-		all = append(all, Entry{Line: asof.Line{Key: fmt.Sprint("key", i), Version: at(i + 1)}})
+		all = append(all, Entry{Key: fmt.Sprint("key", i), Version: at(i + 1)})
 	}
 	s, in := searchIn(t, all)
 	for _, q := range []asof.Query{{}, {Key: "hot"}, {Prefix: "key"},
@@ -218,10 +218,10 @@ func TestIndexesFindValuesBeforeBallots(t *testing.T) {
 	for before := range 200 {
 		var all []Entry
 		for i := range before {
-			all = append(all, Entry{Line: asof.Line{Key: "a", Version: at(i + 1)}})
+			all = append(all, Entry{Key: "a", Version: at(i + 1)})
 		}
-		all = append(all, Entry{NoValue: true, Line: asof.Line{Key: "k", Version: at(7)}},
-			Entry{newest: at(7), Line: asof.Line{Key: "k", Version: at(6)}})
+		all = append(all, Entry{NoValue: true, Key: "k", Version: at(7)},
+			Entry{newest: at(7), Key: "k", Version: at(6)})
 		s, _ := searchIn(t, all)
 		a := collect(asof.Query{Key: "k", From: at(10), To: at(10), Most: 1})
 		err := s.Search(t.Context(), a)
@@ -240,7 +240,7 @@ func TestAReservationKeepsTheOrderOfLines(t *testing.T) {
 		{Key: "k", Version: written(30), Deleted: true},
 		{Key: "k", Ballot: written(40)},
 	} {
-		EntriesOf(&jsonl.Piece{Line: jsonl.Line{Record: rec, OK: true}}, func(e *Entry) { all = append(all, *e) })
+		EntriesOf(&jsonl.Piece{Record: rec, OK: true}, func(e *Entry) { all = append(all, *e) })
 	}
 	for i := range all {
 		for j := range i {
@@ -255,7 +255,7 @@ func TestAReservationKeepsTheOrderOfLines(t *testing.T) {
 func TestSmallPagesArePrunedSeldom(t *testing.T) {
 	a, pruned := collect(asof.Query{From: at(9), To: at(9), Most: 1}), 0
 	for i := range 3000 {
-		a.Add(&Entry{NoValue: true, Line: asof.Line{Key: fmt.Sprintf("k%04d", i), Version: at(1)}})
+		a.Add(&Entry{NoValue: true, Key: fmt.Sprintf("k%04d", i), Version: at(1)})
 		if a.pendingBytes == 0 {
 			pruned++
 		}
@@ -266,11 +266,11 @@ func TestSmallPagesArePrunedSeldom(t *testing.T) {
 }
 
 func TestPruningKeepsTheCopyInTheLaterFile(t *testing.T) {
-	c := &Collector{Query: asof.Query{From: at(9), To: at(9), Most: 10}}
+	c := &Collector{From: at(9), To: at(9), Most: 10}
 	for _, file := range []int{1, 0} {
 		c.StartFile(file, func(int) bool { return true })
 		for _, key := range []string{"a", "b"} {
-			c.Add(&Entry{Line: asof.Line{Key: key, Version: at(1)}})
+			c.Add(&Entry{Key: key, Version: at(1)})
 		}
 	}
 	var files []int
