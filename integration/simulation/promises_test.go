@@ -23,7 +23,10 @@ func (w *world) mayForgetPromises(key string) {
 	defer done.Wait()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if !w.disturbed || !w.plan.imports || w.batches.amnesias == mostAmnesias || w.ears.IntN(8) > 0 {
+	if !w.disturbed || !w.plan.imports || w.batches.amnesias == mostAmnesias {
+		return
+	}
+	if w.batches.amnesias > 0 && w.ears.IntN(8) > 0 { // few batches get this far, so the first is not left to chance
 		return
 	}
 	w.batches.amnesias++
