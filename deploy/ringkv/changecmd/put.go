@@ -12,6 +12,7 @@ import (
 	"os"
 	"strings"
 
+	"github.com/dustin/go-humanize"
 	"golang.org/x/text/unicode/norm"
 
 	"ringkv/deploy/ringkv/internal/checkout"
@@ -24,7 +25,6 @@ import (
 	"ringkv/gateway/formats/syntax"
 	"ringkv/gateway/formats/timespec"
 	"ringkv/gateway/program/settings"
-	"ringkv/hashring/base/humantext"
 	"ringkv/hashring/protocol/record"
 )
 
@@ -247,7 +247,7 @@ func readValue(ctx context.Context, console *output.Console, args []string) ([]b
 	switch {
 	case errors.Is(err, input.ErrTooLarge):
 		return nil, fmt.Errorf("the value is too large: no gateway takes more than %s, and most "+
-			"take less. See their -max-value", humantext.Size(input.MaxValue))
+			"take less. See their -max-value", humanize.IBytes(input.MaxValue))
 	case err != nil:
 		return nil, fmt.Errorf("read the value: %w. Nothing was stored", err)
 	case len(value) == 0 && len(args) == 0:

@@ -155,8 +155,8 @@ func TestLogAndDiff(t *testing.T) {
 		{"long text", Diff, "-since 1h conf", []clitest.PastWrite{
 			{Key: "conf", Minutes: 70, Value: config},
 			{Key: "conf", Minutes: 5, Value: config[:80_000] + "é is new" + config[80_000:]}},
-			"2027-01-02T11:55:00.0000000Z	conf	97.7 KiB …\"mple.com;\\nserver_name example.com;\\ns\"…	" +
-				"97.7 KiB …\"mple.com;\\né is newserver_name exampl\"…\n"},
+			"2027-01-02T11:55:00.0000000Z	conf	98 KiB …\"mple.com;\\nserver_name example.com;\\ns\"…	" +
+				"98 KiB …\"mple.com;\\né is newserver_name exampl\"…\n"},
 		{"only flags differ", Diff, "f", []clitest.PastWrite{{Key: "f", Minutes: 70, Value: "1"},
 			{Key: "f", Minutes: 5, Value: "1", Flags: 7}},
 			"2027-01-02T11:55:00.0000000Z	f	\"1\" (flags 0)	\"1\" (flags 7)\n"},

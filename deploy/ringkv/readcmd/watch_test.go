@@ -106,7 +106,7 @@ func TestWatchDoesNotRepeatTheAdviceToSendAToken(t *testing.T) {
 func TestWatchPrintsAnyValueSafely(t *testing.T) {
 	clitest.InUTC(t)
 	lines := []byte(resetLine)
-	for _, value := range []string{"", "\x1b[2J\n", "\u202e", "\xff", strings.Repeat("x", 8<<20)} {
+	for _, value := range []string{"", "\x1b[2J\n", "\u202e", "\xff", strings.Repeat("x", 1000), strings.Repeat("x", 8<<20)} {
 		lines = keyfile.AppendLine(lines, record.Record{Key: "k", Value: []byte(value), Version: clitest.Ago(1)})
 	}
 	stream := func(*http.Request, string) (int, io.Reader) {
@@ -118,7 +118,8 @@ func TestWatchPrintsAnyValueSafely(t *testing.T) {
 12:00:00  put     k  "\x1b[2J\n"
 12:00:00  put     k  "\u202e"
 12:00:00  put     k  1 B "\xff"
-12:00:00  put     k  8 MiB "xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx"…
+12:00:00  put     k  1000 B "xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx"…
+12:00:00  put     k  8.0 MiB "xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx"…
 12:00:00  delete  "\u202e"
 `
 	if out, _, err := clitest.Play(t, Watch, nil, stream); out != want {

@@ -42,7 +42,7 @@ func TestReadTextCutsNothingOff(t *testing.T) {
 	if err := os.WriteFile(path, []byte(strings.Repeat("#\n", maxText/2)+"key"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := ReadText(path); err == nil || !strings.Contains(err.Error(), "more than 16MiB") {
+	if _, err := ReadText(path); err == nil || !strings.Contains(err.Error(), "more than 16 MiB") {
 		t.Errorf("ReadText of too long a text: %v", err)
 	}
 }

@@ -6,8 +6,9 @@ import (
 	"os"
 	"strings"
 
+	"github.com/dustin/go-humanize"
+
 	"ringkv/gateway/formats/keyfile"
-	"ringkv/hashring/base/humantext"
 )
 
 // maxText limits a file of keys or certificates.
@@ -26,7 +27,7 @@ func ReadText(path string) (string, error) {
 	}
 	text, err := io.ReadAll(io.LimitReader(unpacked, maxText+1))
 	if len(text) > maxText {
-		return "", fmt.Errorf("it has more than %s", humantext.Size(maxText))
+		return "", fmt.Errorf("it has more than %s", humanize.IBytes(maxText))
 	}
 	return Lines(string(text)), err
 }

@@ -13,7 +13,6 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/docker/go-units"
 	"github.com/dustin/go-humanize"
 
 	"ringkv/deploy/ringkv/internal/client"
@@ -47,7 +46,7 @@ func (v *Value) String() string {
 	if v.Text == "" {
 		return humanize.IBytes(uint64(v.Size))
 	} else if v.Part {
-		return units.CustomSize("%.3g %s ", float64(v.Size), 1024, []string{"B", "KiB", "MiB"}) + v.Text
+		return humanize.IBytes(uint64(v.Size)) + " " + v.Text
 	}
 	return v.Text
 }
