@@ -217,7 +217,7 @@ func tokenAdvice(folder string) string {
 }
 
 func withTokenAdvice(err error, folder string) error {
-	if client.FailureOf(err).Name == "forbidden" {
+	if client.IsForbidden(err) {
 		return fmt.Errorf("%w. %s", err, tokenAdvice(folder))
 	}
 	return err

@@ -135,7 +135,7 @@ func (r *run) compareRange(ctx context.Context, digest checkpoint.Digest, read t
 	if !l.isVoid {
 		sum, err := r.sumInTarget(ctx, digest)
 		switch {
-		case isRejection(err) && !isForbidden(err) && !r.mayRetry(err):
+		case isRejection(err) && !client.IsForbidden(err) && !r.mayRetry(err):
 			l.isVoid = true
 			r.explainNoComparison("the target", err)
 		case err != nil:

@@ -286,9 +286,9 @@ func (r *run) mayRetry(err error) bool {
 		return true
 	case !isFailure:
 		return false
-	case isForbidden(err) && isOfSource:
+	case client.IsForbidden(err) && isOfSource:
 		return r.Source.ReloadToken()
-	case isForbidden(err):
+	case client.IsForbidden(err):
 		return r.Target.ReloadToken()
 	}
 	return f.Transient || f.NoGateway || r.isProxysTrouble(f)
@@ -314,16 +314,11 @@ func (r *run) withAdvice(err error) error {
 	switch {
 	case errors.Is(err, errOtherMirror):
 		return fmt.Errorf("%w. Stop that one, and run this command again", err)
-	case isForbidden(err) && isOfSource:
+	case client.IsForbidden(err) && isOfSource:
 		return fmt.Errorf("%w. Set RINGKV_FROM_TOKEN to a valid token that may read all of %s", err, Name(r.From))
-	case isForbidden(err):
+	case client.IsForbidden(err):
 		return fmt.Errorf("the target: %w. Set CONSUL_HTTP_TOKEN to a valid token that may write all of %s", err,
 			Name(r.Folder))
 	}
 	return err
-}
-
-// isForbidden goes by the error's name, since the last line of a stream has no status.
-func isForbidden(err error) bool {
-	return client.FailureOf(err).Name == "forbidden"
 }

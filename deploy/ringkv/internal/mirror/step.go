@@ -48,7 +48,7 @@ func (r *run) applyAll(ctx context.Context) (complete *batch, _ error) {
 		if err != nil || p.endsBatch {
 			r.dropBatch()
 		}
-		if isTooLarge(err) && n > 1 {
+		if client.IsTooLarge(err) && n > 1 {
 			mayMerge = false
 			continue
 		}
@@ -131,9 +131,9 @@ func (r *run) storeAll(ctx context.Context, b *batch, changes []*change, maySpli
 		isLast := n == len(changes)
 		err := r.step(ctx, changes[:n], r.nextCheckpoint(b, isLast))
 		switch {
-		case isTooLarge(err) && maySplit && n > 1:
+		case client.IsTooLarge(err) && maySplit && n > 1:
 			n /= 2
-		case isTooLarge(err) && maySplit && n == 1:
+		case client.IsTooLarge(err) && maySplit && n == 1:
 			return fmt.Errorf("%s is too large for the target: %w. Raise that limit, or delete the key in the source",
 				output.Printable(changes[0].key), err)
 		case err != nil || isLast:
@@ -152,10 +152,6 @@ func (r *run) countPart(changes []*change) int {
 	}
 	// Half of the limit leaves room for what the gateway adds to each key, which spares the step a refusal.
 	return countFitting(changes, r.cluster.MaxBytes/2)
-}
-
-func isTooLarge(err error) bool {
-	return client.FailureOf(err).Status == http.StatusRequestEntityTooLarge
 }
 
 // countFitting returns how many of the changes go into a step of maxBytes. The first one always does.

@@ -25,7 +25,7 @@ func (p applyRoute) tryTransaction(ctx context.Context) (obstacle, err error) {
 	obstacle = p.checkFits(p.MaxBytes)
 	if obstacle == nil {
 		obstacle = p.try(ctx, true)
-		if !isTooLarge(obstacle) {
+		if !client.IsTooLarge(obstacle) {
 			return nil, obstacle
 		}
 	}
@@ -75,10 +75,6 @@ func (p applyRoute) try(ctx context.Context, atomic bool) error {
 		}
 	}
 	return send()
-}
-
-func isTooLarge(err error) bool {
-	return client.FailureOf(err).Status == http.StatusRequestEntityTooLarge
 }
 
 // writeKey implements route. Each request names one key, since the gateway needs a transaction for two, which stores

@@ -178,7 +178,8 @@ func (p *Plan) settleKept(ctx context.Context, keys []string, steps map[string]*
 		case s == nil:
 			whyNot, err = p.explainNewKey(ctx, key)
 		case s.isTodo():
-			whyNot, err = p.deleteIfUnchanged(ctx, s)
+			// The key may be unchanged, if a replica was behind, or had the intent of a transaction that has aborted since.
+			whyNot, err = p.writeAndCount(ctx, s)
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", output.Printable(key), err)
@@ -196,23 +197,4 @@ func (p *Plan) explainNewKey(ctx context.Context, key string) (whyNot string, _ 
 		return "", err
 	}
 	return "somebody created it at " + output.ShortTime(now.Known().Time()), nil
-}
-
-// deleteIfUnchanged carries out the step of a kept key. The key may be unchanged, if a replica was behind, or had the intent
-// of a transaction that has aborted since.
-func (p *Plan) deleteIfUnchanged(ctx context.Context, s *Step) (whyNot string, _ error) {
-	whyNot, err := p.route.writeKey(ctx, s)
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	switch {
-	case errors.Is(err, client.ErrUnknown):
-		p.Undo.addUnknown()
-	case err != nil:
-	case whyNot != "":
-		p.skipped++
-	default:
-		p.done++
-		p.deleted++
-	}
-	return whyNot, err
 }

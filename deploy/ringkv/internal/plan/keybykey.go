@@ -137,26 +137,34 @@ func (p *Plan) writeStep(ctx context.Context, s *Step) (isDone bool, whyNot stri
 	return isDone, "", err
 }
 
+// writeAndCount is writeStep, and adds the outcome to the counts. It is safe for concurrent use.
+func (p *Plan) writeAndCount(ctx context.Context, s *Step) (whyNot string, _ error) {
+	isDone, whyNot, err := p.writeStep(ctx, s)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	switch {
+	case errors.Is(err, client.ErrUnknown):
+		p.Undo.addUnknown()
+	case err != nil:
+	case isDone:
+		p.done++
+		if s.Delete && s.Target == nil {
+			p.deleted++
+		}
+	case whyNot != "":
+		p.skipped++
+	}
+	return whyNot, err
+}
+
 func (p *Plan) commitKeyByKey(ctx context.Context) error {
 	progress := output.Begin(ctx, output.Phase{Name: "changing keys", Total: p.todo})
-	unknown := 0 // the steps whose outcome is unknown
+	var unknown atomic.Int64 // the steps whose outcome is unknown
 	write := func(ctx context.Context, s *Step) error {
-		isDone, whyNot, err := p.writeStep(ctx, s)
-		p.mu.Lock()
-		switch {
-		case errors.Is(err, client.ErrUnknown):
-			unknown++
-			p.Undo.addUnknown()
-		case err != nil:
-		case isDone:
-			p.done++
-			if s.Delete && s.Target == nil {
-				p.deleted++
-			}
-		case whyNot != "":
-			p.skipped++
+		whyNot, err := p.writeAndCount(ctx, s)
+		if errors.Is(err, client.ErrUnknown) {
+			unknown.Add(1)
 		}
-		p.mu.Unlock()
 		if err != nil {
 			return fmt.Errorf("%s: %w", output.Printable(s.Key), err)
 		}
@@ -191,8 +199,8 @@ func (p *Plan) commitKeyByKey(ctx context.Context) error {
 		_ = p.PrintJSON(p.outcome(undo)) // err is the error to report
 	}
 	more := ""
-	if unknown > 0 {
-		more = fmt.Sprintf(", and perhaps up to %d more", unknown)
+	if n := unknown.Load(); n > 0 {
+		more = fmt.Sprintf(", and perhaps up to %d more", n)
 	}
 	return fmt.Errorf("stopped when %d of %s were %s%s: %w. %s", p.done, output.Count(p.todo, "key"),
 		p.Verb.orChange().Outcome, more, err, p.Resume)
