@@ -60,10 +60,10 @@ var habits = []struct{ commands, flags, advice string }{
 }
 
 // adviceOnFlag says what to use in place of a flag that a command lacks. It returns "" if it doesn't know the flag.
-func adviceOnFlag(command string, flags *cli.Flags, name string) string {
+func adviceOnFlag(flags *cli.Flags, name string) string {
 	name = strings.TrimRight(name, "0123456789") // as in -A3
 	for _, h := range habits {
-		if slices.Contains(strings.Fields(h.commands), command) && slices.Contains(strings.Fields(h.flags), name) {
+		if slices.Contains(strings.Fields(h.commands), flags.Name()) && slices.Contains(strings.Fields(h.flags), name) {
 			return h.advice
 		}
 	}

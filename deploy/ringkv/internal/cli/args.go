@@ -30,19 +30,19 @@ func (c Command) Parse(flags *Flags, given settings.FlagValues, args []string) (
 		case isUnknown && wantsValue && negativeNumber.MatchString(last):
 			positional, args = append(positional, last), rest
 			continue
-		case isUnknown && c.adviceOnFlag(flags, unknown) != "":
-			return nil, fmt.Errorf("there is no -%s: %s", unknown, c.adviceOnFlag(flags, unknown))
-		case isUnknown && !wantsValue && c.splitLetters(flags, last) != nil:
-			args = append(c.splitLetters(flags, last), rest...)
+		case isUnknown && flags.program.AdviceOnFlag(flags, unknown) != "":
+			return nil, fmt.Errorf("there is no -%s: %s", unknown, flags.program.AdviceOnFlag(flags, unknown))
+		case isUnknown && !wantsValue && flags.splitLetters(last) != nil:
+			args = append(flags.splitLetters(last), rest...)
 			continue
 		case errors.Is(err, flag.ErrHelp):
 			return nil, err
 		case err != nil && wantsValue && (isUnknown || strings.HasPrefix(err.Error(), "bad flag")):
 			// The flag package would repeat the argument, which may be a secret such as a PEM key.
 			return nil, fmt.Errorf("the argument after KEY is no flag. If it is the value, write -- before it. "+
-				"Otherwise, %s", c.adviceOnTypo(flags, unknown))
+				"Otherwise, %s", flags.adviceOnTypo(unknown))
 		case isUnknown:
-			return nil, fmt.Errorf("%w: %s", err, c.adviceOnTypo(flags, unknown))
+			return nil, fmt.Errorf("%w: %s", err, flags.adviceOnTypo(unknown))
 		case err != nil:
 			return nil, errors.New(settings.Explain(flags.FlagSet, err.Error()))
 		case len(rest) == 0:
@@ -56,22 +56,14 @@ func (c Command) Parse(flags *Flags, given settings.FlagValues, args []string) (
 	}
 }
 
-// adviceOnFlag is Program.AdviceOnFlag, if there is one.
-func (c Command) adviceOnFlag(flags *Flags, name string) string {
-	if flags.program.AdviceOnFlag == nil {
-		return ""
-	}
-	return flags.program.AdviceOnFlag(c.Name, flags, name)
-}
-
 // adviceOnTypo names the flag that an unknown one resembles, or else points to the help.
-func (c Command) adviceOnTypo(flags *Flags, unknown string) string {
+func (f *Flags) adviceOnTypo(unknown string) string {
 	known := []string{"help"}
-	flags.VisitAll(func(f *flag.Flag) { known = append(known, f.Name) })
+	f.VisitAll(func(defined *flag.Flag) { known = append(known, defined.Name) })
 	if meant := settings.ClosestName(unknown, known); meant != "" {
 		return "did you mean -" + meant + "?"
 	}
-	return "see ringkv " + c.Name + " -h"
+	return "see ringkv " + f.Name() + " -h"
 }
 
 // checkRepeats refuses, or warns of, a flag whose repetition has dropped a value.
@@ -85,10 +77,10 @@ func (f *Flags) checkRepeats(given settings.FlagValues) error {
 
 // splitLetters returns -i and -l for -il, or nil unless each letter of the argument is a flag. In a short
 // argument, which is hardly a misspelled word, it may also be the flag of another tool.
-func (c Command) splitLetters(flags *Flags, arg string) (split []string) {
+func (f *Flags) splitLetters(arg string) (split []string) {
 	for _, letter := range strings.TrimPrefix(arg, "-") {
-		if flags.Lookup(string(letter)) == nil &&
-			(len(arg) > len("-rniw") || c.adviceOnFlag(flags, string(letter)) == "") {
+		if f.Lookup(string(letter)) == nil &&
+			(len(arg) > len("-rniw") || f.program.AdviceOnFlag(f, string(letter)) == "") {
 			return nil
 		}
 		split = append(split, "-"+string(letter))

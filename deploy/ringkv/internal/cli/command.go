@@ -63,7 +63,7 @@ type Program struct {
 	// Confirm, unless nil, answers the questions of -yes in place of the terminal. Tests change keys while one is open.
 	Confirm AskFunc
 	// AdviceOnFlag, unless nil, says what to use in place of a flag that a command lacks. It may return "".
-	AdviceOnFlag func(command string, flags *Flags, name string) string
+	AdviceOnFlag func(flags *Flags, name string) string
 }
 
 // ThisProcess returns the Program that has the streams and the variables of the operating system.
@@ -103,7 +103,7 @@ func (c Command) Start(p Program, args []string, out io.Writer) (func(context.Co
 	case flags.patch && flags.json:
 		return nil, errors.New("-p prints text: leave out -p, or -json. ringkv diff -json prints whole values")
 	}
-	if flags.IsOffline() {
+	if flags.isOffline() {
 		return func(ctx context.Context) error { return run(ctx, flags.NewCall(nil, named, out)) }, nil
 	}
 	if err := settings.CheckQuotedVariables(machine.Machine{}, nil); err != nil {

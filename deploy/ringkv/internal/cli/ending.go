@@ -75,9 +75,9 @@ func (c Command) withEnding(flags *Flags, run RunFunc) RunFunc {
 	return func(ctx context.Context, in Call) (err error) {
 		isDryRun := flags.dryRun != nil && *flags.dryRun
 		switch {
-		case c.Writes && !isDryRun && !flags.IsOffline():
+		case c.Writes && !isDryRun && !flags.isOffline():
 			err = c.runToTheEnd(ctx, in, withProgress)
-		case c.Writes || flags.IsOffline(): // edit -dry-run and export -data have files to remove
+		case c.Writes || flags.isOffline(): // edit -dry-run and export -data have files to remove
 			err = withProgress(ctx, in)
 		default:
 			err = runUntilSignal(ctx, in, withProgress)

@@ -32,6 +32,9 @@ const (
 
 // NewFlags returns the flags of a command, and the function that runs the command once they are parsed.
 func (c Command) NewFlags(p Program) (*Flags, RunFunc) {
+	if p.AdviceOnFlag == nil {
+		p.AdviceOnFlag = func(*Flags, string) string { return "" }
+	}
 	flags := &Flags{FlagSet: flag.NewFlagSet(c.Name, flag.ContinueOnError), program: p, isOffline: func() bool { return c.Offline }}
 	flags.SetOutput(io.Discard)
 	if c.JSON != "" {
@@ -74,9 +77,6 @@ func (f *Flags) RepeatableFunc(name, usage string, set func(string) error) {
 // OfflineIf makes the command run without a gateway if its parsed flags meet a condition.
 func (f *Flags) OfflineIf(condition func() bool) { f.isOffline = condition }
 
-// IsOffline reports whether the command runs without a gateway.
-func (f *Flags) IsOffline() bool { return f.isOffline() }
-
 // Given reports whether the user has named a flag, even if with its default.
 func (f *Flags) Given(name string) bool { return settings.Given(f.FlagSet)[name] }
 
@@ -85,7 +85,7 @@ func (f *Flags) Connect() (*client.Client, error) {
 	return f.program.Defaults.Connect(f.program.Console, f.address)
 }
 
-// NewCall returns the call that the parsed flags describe. gateway is nil if the command IsOffline.
+// NewCall returns the call that the parsed flags describe. gateway is nil if the command runs without one.
 func (f *Flags) NewCall(gateway *client.Client, args []string, out io.Writer) Call {
 	f.program.Console.Quiet = f.quiet
 	return Call{Console: f.program.Console, Version: f.program.Version, Gateway: gateway, Args: args, Out: out,
