@@ -70,11 +70,7 @@ is rolled back on those machines, the exit status is 3.`,
 			a.Begin(c)
 			a.scope.KeyByKey = a.KeyByKey || a.DryRun // a dry run shows a plan of any size
 			a.NewValueFirst = true
-			prefix := ""
-			if len(c.Args) > 1 {
-				prefix = c.Args[1]
-			}
-			if a.folder, err = checkout.Folder(prefix); err != nil {
+			if a.folder, err = checkout.Folder(c.Args[1]); err != nil {
 				return &settings.UsageError{Problem: err.Error()}
 			}
 			if err := a.rollout.checkFlags(flags, a.GuardedPlan); err != nil {

@@ -52,13 +52,13 @@ type copyRun struct {
 
 // prepareCopy is the prepare of cp, and of mv if moves is set.
 func prepareCopy(flags *cli.Flags, moves bool) cli.RunFunc {
-	name, action, effect := "cp", plan.Verb{Question: "Copy", Outcome: "copied"}, "A copy isn't locked, and an overwritten key keeps its lock"
+	action, effect := plan.Verb{Question: "Copy", Outcome: "copied"}, "A copy isn't locked, and an overwritten key keeps its lock"
 	if moves {
-		name, action, effect = "mv", plan.Verb{Question: "Move", Outcome: "moved"}, "Moving a locked key ends its lock, so a second "+
+		action, effect = plan.Verb{Question: "Move", Outcome: "moved"}, "Moving a locked key ends its lock, so a second "+
 			"session can acquire the lock"
 	}
 	r, ask := copyRun{GuardedPlan: guards.NewGuardedPlan(flags, effect), moves: moves}, flags.YesFlag()
-	r.Verb, r.Replan, r.Resume = action, "run "+name+" again", "Run "+name+" again to go on"
+	r.Verb, r.Replan, r.Resume = action, "run "+flags.Name()+" again", "Run "+flags.Name()+" again to go on"
 	recursive := flags.Bool("r", false, "take all keys in the folder SOURCE, and in its subfolders")
 	flags.BoolVar(&r.Replace, "replace", false, "overwrite keys at DEST that have another value")
 	flags.DryRunVar(&r.DryRun, "only print the plan")

@@ -68,7 +68,7 @@ func (e *editRun) ask(ctx context.Context, question string) error {
 	return cli.ConfirmOnTerminal(ctx, e.Console, question)
 }
 
-func (e *editRun) run(ctx context.Context) (err error) {
+func (e *editRun) run(ctx context.Context) error {
 	e.Single, e.Undo.Places, e.Replan = true, []string{e.Arg()}, "edit it again"
 	e.Inform("editing %s, through the gateway %s", output.Printable(e.Arg()), e.Gateway)
 	defer func() {

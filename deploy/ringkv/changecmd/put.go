@@ -61,11 +61,10 @@ write failed, or if its outcome is unknown: the message says which.`,
 				p.query.Set("ttl", ttl.String())
 				return nil
 			})
-		only := &p.only
-		flags.BoolVar(&only.absent, "if-absent", false, "store the value only if KEY doesn't exist")
+		flags.BoolVar(&p.only.absent, "if-absent", false, "store the value only if KEY doesn't exist")
 		flags.Func("if-version", "store the value only if KEY has this `version`, as ringkv get -json prints it",
 			func(text string) (err error) {
-				if only.version, err = record.ParseVersion(text); err != nil || only.version.IsZero() {
+				if p.only.version, err = record.ParseVersion(text); err != nil || p.only.version.IsZero() {
 					return errors.New("want a version as ringkv get -json prints it. For a new key, use -if-absent")
 				}
 				return nil

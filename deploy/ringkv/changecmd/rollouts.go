@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"strings"
 
 	"ringkv/deploy/ringkv/internal/cli"
 	"ringkv/deploy/ringkv/internal/client"
@@ -56,9 +55,8 @@ func abortRollout(ctx context.Context, c cli.Call) error {
 	if c.Arg() == "" {
 		return &settings.UsageError{Problem: "name the rollout's folder, as in ringkv rollouts -abort app/"}
 	}
-	folder := strings.TrimSuffix(c.Arg(), "/") + "/"
 	var ended rollout.Status
-	request := client.Request{Method: http.MethodDelete, Path: rolloutsPath + folder}
+	request := client.Request{Method: http.MethodDelete, Path: rolloutsPath + cli.AsFolder(c.Arg())}
 	if err := c.Gateway.Call(ctx, request, &ended); err != nil {
 		return err
 	} else if c.JSON {

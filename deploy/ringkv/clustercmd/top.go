@@ -138,10 +138,7 @@ func (r topReport) text(s output.Screen, rows int) string {
 			b.WriteString("\n" + s.AlignCompact(header+"\n"+body))
 		}
 	}
-	gateways := "1 gateway"
-	if r.Gateways != 1 {
-		gateways = fmt.Sprint(r.Gateways, " gateways")
-	}
+	gateways := output.Count(r.Gateways, "gateway")
 	line("%s requests a second at %s, in the last %d seconds", formatRate(r.Requests), gateways, r.Seconds)
 	if len(r.Silent) > 0 {
 		line("Gateways that didn't answer (%d):", len(r.Silent))

@@ -3,12 +3,12 @@ package historycmd
 import (
 	"errors"
 	"slices"
+	"strings"
 
 	"ringkv/deploy/ringkv/internal/cli"
 	"ringkv/deploy/ringkv/internal/client"
 	"ringkv/deploy/ringkv/internal/keyspace"
 	"ringkv/deploy/ringkv/internal/output"
-	"ringkv/hashring/base/humantext"
 )
 
 // An authorFilter is the flag -by of log and undo. Without the flag, it selects all changes. It is not safe for
@@ -65,6 +65,6 @@ func (f *authorFilter) remark(console *output.Console) {
 	}
 	if !f.hasMatched && len(f.others) > 0 {
 		console.Hint("none of these changes is by %s. Their authors include %s", output.Printable(f.name),
-			humantext.FirstFew(f.others, len(f.others)))
+			strings.Join(f.others, ", "))
 	}
 }

@@ -15,7 +15,7 @@ import (
 
 // skipDropped returns the step for a key that can't go back, since a value that undo needs was dropped.
 func skipDropped(ch keyspace.Change) *plan.Step {
-	return &plan.Step{Key: ch.Is.Key, Skip: true, Action: skipKey.String(),
+	return &plan.Step{Key: ch.Is.Key, Skip: true, Action: skipKey,
 		Reason: keyspace.DroppedReason, Note: keyspace.DroppedPreview}
 }
 
@@ -44,12 +44,7 @@ func diffRow(ctx context.Context, d *keyspace.DroppedKeys, gateway *client.Clien
 	return fmt.Sprintf("%s\t%s\t%s\t%s\n", exactTime(ch.Is.Version), output.Printable(ch.Is.Key), was, is), nil
 }
 
-// droppedDiff stands in for the changed lines if one of the two values was dropped.
-func droppedDiff(func(a, b string) iter.Seq[linediff.Line]) iter.Seq[linediff.Line] {
-	return slices.Values([]linediff.Line{linediff.Notef("Not shown: a value was dropped from history")})
-}
-
-// withheldDiff stands in for the changed lines if the token may not read old values.
-func withheldDiff(func(a, b string) iter.Seq[linediff.Line]) iter.Seq[linediff.Line] {
-	return slices.Values([]linediff.Line{linediff.Notef("Not shown: the token may not read old values")})
+// notShown stands in for the changed lines if one of the two values was dropped or withheld.
+func notShown(why string) iter.Seq[linediff.Line] {
+	return slices.Values([]linediff.Line{linediff.Notef("Not shown: %s", why)})
 }

@@ -23,22 +23,21 @@ func explainEmptyHistory(ctx context.Context, c cli.Call, since record.Version, 
 	if c.Arg() != "" {
 		// The log has a line for each key that exists, or has existed within the retention.
 		line, err := client.FirstLine(openLog(ctx, c, record.Version{}, url.Values{}))
-		known := line != nil
-		if client.FailureOf(err).Name == "forbidden" {
-			known, err = true, nil // there are keys that this token can't read
-		}
-		if err != nil {
+		switch from, isPartial := c.Gateway.LogStart(); {
+		case line != nil:
+		case client.FailureOf(err).Name == "forbidden": // there are keys that this token can't read
+		case err != nil:
 			return fmt.Errorf("find out whether %s exists: %w", output.Printable(c.Arg()), err)
-		} else if !known && c.Gateway.LeftOut() != "" {
+		case c.Gateway.LeftOut() != "":
 			return cli.AllInConsul(c.Gateway.LeftOut())
-		} else if from, isPartial := c.Gateway.LogStart(); !known && isPartial {
+		case isPartial:
 			return cli.DoubtfulNo(fmt.Errorf("no key is known at %s, now or since %s%s%s. %s", output.Printable(c.Arg()),
 				cli.TimeWithZone(record.At(from)), c.LeadingSlashAdvice(), c.FolderAdvice(), keyspace.PartialAdvice))
-		} else if !known && !since.IsZero() && !c.TimeIsDefault && from.After(since.Moment()) {
+		case !since.IsZero() && !c.TimeIsDefault && from.After(since.Moment()):
 			return fmt.Errorf("no key is known at %s, now or in the history%s. What happened between %s and then is "+
 				"unknown%s%s", output.Printable(c.Arg()), sinceWhen(from), cli.TimeWithZone(since), c.LeadingSlashAdvice(),
 				c.FolderAdvice())
-		} else if !known {
+		default:
 			return c.NoSuchKey(fmt.Errorf("no key is known at %s, now or in the history%s%s%s", output.Printable(c.Arg()),
 				sinceWhen(from), c.LeadingSlashAdvice(), c.FolderAdvice()))
 		}

@@ -201,10 +201,10 @@ func printErasure(c cli.Call, result erasure.Progress) error {
 	}
 	for _, n := range result.Nodes {
 		state := "no old value is left"
-		if !result.Success && n.Problem == "" {
-			state = "no old value was left when it was searched"
-		} else if n.Problem != "" {
+		if n.Problem != "" {
 			state = "incomplete"
+		} else if !result.Success {
+			state = "no old value was left when it was searched"
 		}
 		if err := c.PrintSummary("%s: %s rewritten, %s", output.Printable(n.ID), output.Count(n.Rewritten, "file"), state); err != nil {
 			return err

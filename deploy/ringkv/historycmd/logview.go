@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"iter"
 	"sync/atomic"
 
 	"ringkv/deploy/ringkv/internal/cli"
@@ -239,24 +238,27 @@ func (t *logTable) rowWithValue(ctx context.Context, ch keyspace.Change) (string
 
 // rowWithDiff is for log -p. A whole diff may be large, so a pipe gets it at once, and not as a row.
 func (t *logTable) rowWithDiff(ctx context.Context, ch keyspace.Change) (string, error) {
-	before, after, err := keyspace.ReadChange(ctx, t.Call, ch)
-	diff := func(format func(a, b string) iter.Seq[linediff.Line]) iter.Seq[linediff.Line] {
-		return keyspace.DiffRecords(before, after, format)
+	format, isTerminal := linediff.Unified, output.IsTerminal(t.Out)
+	if isTerminal {
+		format = linediff.Abridged
 	}
-	if ch.IsWithheld() {
-		diff, err = withheldDiff, nil
-	} else if t.dropped.Note(ch.Is.Key, err) {
-		diff, err = droppedDiff, nil
+	before, after, err := keyspace.ReadChange(ctx, t.Call, ch)
+	lines := keyspace.DiffRecords(before, after, format)
+	switch {
+	case ch.IsWithheld():
+		lines = notShown("the token may not read old values")
+	case t.dropped.Note(ch.Is.Key, err):
+		lines = notShown("a value was dropped from history")
+	case err != nil:
+		return "", err
 	}
 	row := logRow(ch.Is) + t.endOfRow(ch.Is)
-	if err != nil {
-		return "", err
-	} else if output.IsTerminal(t.Out) {
-		return row + keyspace.FormatDiff(t.Call, diff(linediff.Abridged)), nil
+	if isTerminal {
+		return row + keyspace.FormatDiff(t.Call, lines), nil
 	}
 	out := bufio.NewWriter(t.Out)
 	_, _ = out.WriteString(row) // Flush reports a failure
-	for line := range diff(linediff.Unified) {
+	for line := range lines {
 		_, _ = out.WriteString(output.Screen{}.DiffLine(line))
 	}
 	return "", out.Flush()

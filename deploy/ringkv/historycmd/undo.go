@@ -323,20 +323,13 @@ func (u *undoRun) mentionFolder(ctx context.Context) {
 	}
 }
 
-// An undoAction is what undo does to one key.
-type undoAction int
-
+// These say in a plan what undo does to one key. Scripts match these labels, also in JSON.
 const (
-	skipKey undoAction = iota
-	overwriteKey
-	recreateKey
-	deleteKey
+	skipKey      = guards.LeaveAlone
+	overwriteKey = "put back"
+	recreateKey  = "bring back"
+	deleteKey    = "delete"
 )
-
-// String returns the action's label in a plan. Scripts match these labels, also in JSON.
-func (a undoAction) String() string {
-	return [...]string{skipKey: guards.LeaveAlone, overwriteKey: "put back", recreateKey: "bring back", deleteKey: "delete"}[a]
-}
 
 // revert returns the step that reverts a change, nil if none is needed.
 func (u *undoRun) revert(ctx context.Context, ch keyspace.Change) (*plan.Step, error) {
@@ -344,7 +337,7 @@ func (u *undoRun) revert(ctx context.Context, ch keyspace.Change) (*plan.Step, e
 	spare := func(values string) *plan.Step {
 		// A leader that has changed is no reason for the undo of its folder to fail.
 		return &plan.Step{Key: ch.Is.Key, Spared: true,
-			Skip: u.FolderAdvice() != "" || u.only.IsSet(), Action: skipKey.String(), Reason: whyLocked, Values: values}
+			Skip: u.FolderAdvice() != "" || u.only.IsSet(), Action: skipKey, Reason: whyLocked, Values: values}
 	}
 	was, is, same, err := keyspace.Compare(ctx, u.Gateway, ch.Was, ch.Is)
 	if keyspace.IsDropped(err) && whyLocked != "" {
@@ -400,12 +393,11 @@ func (u *undoRun) revert(ctx context.Context, ch keyspace.Change) (*plan.Step, e
 	if !endsLock && changeset.Spared(ch.Is.LockState(), ch.Was.LockState()) != "" {
 		changedLock = ch.Is.Key
 	}
-	version, _ := record.ParseVersion(strings.TrimSuffix(strings.Trim(is.Tag, `"`), "-raw")) // or zero
-	return &plan.Step{Key: ch.Is.Key, Version: version,
+	return &plan.Step{Key: ch.Is.Key, Version: is.Version(),
 		Tag: is.Tag, Replaces: is.Size, Restores: was.Size,
 		Writes: []plan.Write{{Key: ch.Is.Key, Replaced: is.Room(), Written: was.Room(), Read: was.Room()}},
 		Skip:   do == skipKey, EndsLock: endsLock, ChangedLock: changedLock,
-		NewTTL: was.HidesTTL, Action: do.String(), Reason: why, Values: text, Diff: diff, By: ch.Is.By.WithReason(ch.Is.Reason)}, nil
+		NewTTL: was.HidesTTL, Action: do, Reason: why, Values: text, Diff: diff, By: ch.Is.By.WithReason(ch.Is.Reason)}, nil
 }
 
 // isRestored reports whether the version now of a key has the value that the key had at u.to.

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"net/url"
-	"strings"
 
 	"ringkv/deploy/ringkv/internal/cli"
 	"ringkv/deploy/ringkv/internal/client"
@@ -34,7 +33,7 @@ func ReadArgument(ctx context.Context, c cli.Call) (record.Record, error) {
 
 // ExplainNoKey returns the error for an argument that is no key, with the likeliest next step.
 func ExplainNoKey(ctx context.Context, c cli.Call) error {
-	advice, folder := c.LeadingSlashAdvice(), strings.TrimSuffix(c.Arg(), "/")+"/"
+	advice, folder := c.LeadingSlashAdvice(), cli.AsFolder(c.Arg())
 	if isFolder, _ := c.Gateway.HasFolder(ctx, folder); isFolder { // it is only for the advice
 		advice = ". It is a folder: ringkv ls " + output.ShellOperand(folder) + " lists its keys"
 	} else if advice == "" {

@@ -31,9 +31,8 @@ type Value struct {
 	Tag       string    // the ETag; empty if there was no value
 	metadata  [3]string // type, flags and TTL as text; empty if there was no value
 	Expired   bool      // the TTL has run out
-	hasTTL    bool
-	HidesTTL  bool // only one of the compared values has a TTL, and their previews don't say so
-	sameBytes bool // the compared values differ at most in their metadata
+	HidesTTL  bool      // only one of the compared values has a TTL, and their previews don't say so
+	sameBytes bool      // the compared values differ at most in their metadata
 	Size      int64
 	record    record.Record // the key, version and metadata, without the value
 	body      io.ReadCloser
@@ -58,6 +57,9 @@ func (v *Value) Room() capacity.Bytes {
 	}
 	return capacity.Of(v.record).Plus(capacity.Bytes{Disk: v.Size})
 }
+
+// Version returns the version in Tag. It is zero if there was no value.
+func (v *Value) Version() record.Version { return v.record.Version }
 
 // Compare returns what a key held at two events, and whether that is the same. The previews of long
 // values begin a little before the first difference.
@@ -129,7 +131,7 @@ func openEvent(ctx context.Context, c *client.Client, e Event) (*Value, error) {
 	}
 	v.record = record.Record{Key: e.Key, Type: e.Type, Flags: e.Flags, Expires: e.Expires}
 	v.record.Version, _ = record.ParseVersion(strings.TrimSuffix(strings.Trim(v.Tag, `"`), "-raw")) // zero is left out
-	v.Expired, v.hasTTL = e.Expired, e.Expires != 0
+	v.Expired = e.Expired
 	v.metadata = metadataOf(v.record)
 	return v, nil
 }
@@ -166,7 +168,7 @@ func compareBodies(v, w *Value) (same bool, err error) {
 				v.Text += v.MetadataDiff(w)
 				w.Text += w.MetadataDiff(v)
 			} else if v.Tag != "" && w.Tag != "" {
-				v.HidesTTL = v.hasTTL != w.hasTTL
+				v.HidesTTL = (v.record.Expires == 0) != (w.record.Expires == 0)
 			}
 			return equal && v.metadata == w.metadata, nil // every value has a type
 		}

@@ -1,6 +1,7 @@
 package output
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -82,9 +83,7 @@ func Begin(ctx context.Context, phase Phase) *Progress {
 	if !ok || j.console.isStderr(phase.Out) {
 		return nil
 	}
-	if phase.Unit == "" {
-		phase.Unit = "key"
-	}
+	phase.Unit = cmp.Or(phase.Unit, "key")
 	p := &Progress{job: j, Phase: phase, began: time.Now(), baseTime: time.Now()}
 	j.mu.Lock()
 	defer j.mu.Unlock()

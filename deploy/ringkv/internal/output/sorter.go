@@ -42,7 +42,7 @@ type itemHead struct {
 	KeySize, Size int64
 }
 
-func (a *sortedItem) compare(b *sortedItem) int {
+func (a sortedItem) compare(b sortedItem) int {
 	return cmp.Or(strings.Compare(a.key, b.key), a.Version.Compare(b.Version))
 }
 
@@ -59,12 +59,8 @@ func (s *Sorter) AddByKey(key string, version record.Version, data []byte) error
 	return s.endRun()
 }
 
-func (s *Sorter) sortRun() {
-	slices.SortStableFunc(s.items, func(a, b sortedItem) int { return a.compare(&b) })
-}
-
 func (s *Sorter) endRun() error {
-	s.sortRun()
+	slices.SortStableFunc(s.items, sortedItem.compare)
 	for _, item := range s.items {
 		if err := binary.Write(&s.runs, binary.BigEndian, item.itemHead); err != nil {
 			return err
@@ -82,7 +78,7 @@ func (s *Sorter) Each(do func(data []byte) error) error {
 	if len(s.ends) > 0 {
 		return s.merge(do)
 	}
-	s.sortRun()
+	slices.SortStableFunc(s.items, sortedItem.compare)
 	for _, item := range s.items {
 		if err := do(item.data); err != nil {
 			return err
@@ -159,7 +155,7 @@ func (h runHeap) Swap(i, j int) { h[i], h[j] = h[j], h[i] }
 func (h *runHeap) Push(r any)   { *h = append(*h, r.(*run)) }
 
 func (h runHeap) Less(i, j int) bool {
-	return cmp.Or(h[i].next.compare(&h[j].next), h[i].number-h[j].number) < 0
+	return cmp.Or(h[i].next.compare(h[j].next), h[i].number-h[j].number) < 0
 }
 
 func (h *runHeap) Pop() any {
