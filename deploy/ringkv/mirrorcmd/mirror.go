@@ -196,15 +196,7 @@ func (f *mirrorFlags) confirm(ctx context.Context, c cli.Call, r mirror.Replacem
 		}
 	})
 	addSteps := func(add func(*plan.Step) error) error {
-		for loss, err := range r.Losses {
-			if err == nil {
-				err = add(stepOfLoss(loss))
-			}
-			if err != nil {
-				return err
-			}
-		}
-		return nil
+		return client.ForEach(r.Losses, func(loss mirror.Loss) error { return add(stepOfLoss(loss)) })
 	}
 	row := func(_ context.Context, s *plan.Step) (string, error) { return p.Add(s) }
 	if _, err := output.PrintRows(ctx, p.RowsOut(), "", 1, addSteps, row); err != nil {

@@ -87,20 +87,13 @@ func isActive(c checkpoint.Checkpoint) bool { return !c.Promoted }
 // mirrorsIn returns the active mirrors in a folder. If there are none, it returns the promoted ones, so that a repeated
 // command tells the outcome again.
 func mirrorsIn(list checkpoint.List, folder string) []checkpoint.Checkpoint {
-	var active, promoted []checkpoint.Checkpoint
-	for _, c := range list.Mirrors {
-		switch {
-		case !strings.HasPrefix(c.Folder, folder):
-		case c.Promoted:
-			promoted = append(promoted, c)
-		default:
-			active = append(active, c)
-		}
+	inFolder := slices.DeleteFunc(slices.Clone(list.Mirrors), func(c checkpoint.Checkpoint) bool {
+		return !strings.HasPrefix(c.Folder, folder)
+	})
+	if !slices.ContainsFunc(inFolder, isActive) {
+		return inFolder
 	}
-	if len(active) > 0 {
-		return active
-	}
-	return promoted
+	return slices.DeleteFunc(inFolder, func(c checkpoint.Checkpoint) bool { return c.Promoted })
 }
 
 func errPartOf(folder string, outer checkpoint.Checkpoint) error {

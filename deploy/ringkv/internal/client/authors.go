@@ -59,17 +59,12 @@ func (c *Client) EachAuthor(ctx context.Context, name string, do func(record.Ver
 		defer resp.Body.Close()
 		return fmt.Errorf("read the log of %s: status %d", output.Printable(name), resp.StatusCode)
 	}
-	return EachLine(resp, func(line []byte) error {
-		var entry struct {
-			Version record.Version
-			By      Author
-			Reason  string
-		}
-		if err := Decode(line, &entry); err != nil {
-			return err
-		}
-		return do(entry.Version, entry.By.WithReason(entry.Reason))
-	})
+	type logLine struct {
+		Version record.Version
+		By      Author
+		Reason  string
+	}
+	return EachLine(resp, Decoding(func(line logLine) error { return do(line.Version, line.By.WithReason(line.Reason)) }))
 }
 
 // LastResponseTime returns the time of the last response by the gateway's clock, since this machine's may be wrong. It

@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
 	"net/http"
 	"slices"
 
@@ -28,17 +27,16 @@ func (c *Client) SendBatch(ctx context.Context, s OneStep) (results []changeset.
 			byKey[result.Key] = result
 		}
 	}
-	f, failed := errors.AsType[*Failure](err)
-	hadNoEffect := failed && f.NoEffect
+	f := FailureOf(err)
 	results = make([]changeset.KeyResult, len(s.Changes))
 	for i, change := range s.Changes {
 		result, found := byKey[change.Key]
 		if !found {
-			result = changeset.KeyResult{Key: change.Key, Unknown: !hadNoEffect && !change.Check}
+			result = changeset.KeyResult{Key: change.Key, Unknown: !f.NoEffect && !change.Check}
 		}
 		results[i] = result
 	}
 	// A proxy that drops the parameter turns each batch into a transaction, and those would fill the history.
 	wasIgnored := err == nil && len(response.Keys) == 0
-	return results, wasIgnored || (failed && slices.Contains(batchRefusals, f.Status))
+	return results, wasIgnored || slices.Contains(batchRefusals, f.Status)
 }

@@ -233,8 +233,8 @@ func (c *Client) retryTransient(ctx context.Context, try func() (progressed bool
 	backoff := poll.Backoff{First: minBackoff, Last: maxBackoff, MinShare: 1.0 / 3, Random: rand.Float64}
 	for retries := 0; ; retries++ {
 		progressed, err := try()
-		f, failed := errors.AsType[*Failure](err)
-		if !failed || !f.Transient || f.waitsForRestore || ctx.Err() != nil {
+		f := FailureOf(err)
+		if !f.Transient || f.waitsForRestore || ctx.Err() != nil {
 			return err
 		}
 		if progressed {

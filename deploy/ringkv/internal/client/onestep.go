@@ -26,9 +26,8 @@ type OneStep struct {
 func (s OneStep) request() Request {
 	query := url.Values{}
 	maps.Copy(query, s.Query)
-	header := http.Header{"Content-Type": {"application/json"}}
-	maps.Copy(header, s.Header)
-	return Request{Method: http.MethodPost, Path: s.Path, Query: query, Body: changeset.Encode(s.Changes), Header: header}
+	r := Request{Method: http.MethodPost, Path: s.Path, Query: query, Body: changeset.Encode(s.Changes), Header: s.Header}
+	return withHeader(r, "Content-Type", "application/json")
 }
 
 // DryRun returns the error with which the gateway would refuse a step, whatever the keys hold. maxBytes is

@@ -19,8 +19,7 @@ func Unknown(cause error) error { return fmt.Errorf("%w. The cause: %w", ErrUnkn
 func (c *Client) RetryWrite(ctx context.Context, r Request, into any) (uncertain bool, err error) {
 	err = c.Retry(ctx, func() (bool, error) {
 		_, err := c.FetchJSON(context.WithoutCancel(ctx), r, into)
-		f, failed := errors.AsType[*Failure](err)
-		if err != nil && (!failed || !f.NoEffect) {
+		if err != nil && !FailureOf(err).NoEffect {
 			uncertain = true
 		}
 		return false, err

@@ -166,7 +166,7 @@ func (r *run) compareRange(ctx context.Context, digest checkpoint.Digest, read t
 // isRejection reports whether a gateway, or a proxy before it, doesn't take a request of this kind.
 func isRejection(err error) bool {
 	f := client.FailureOf(err)
-	return (f.Status/100 == 4 || f.Status == http.StatusNotImplemented)
+	return f.Status/100 == 4 || f.Status == http.StatusNotImplemented
 }
 
 func (r *run) sumInTarget(ctx context.Context, digest checkpoint.Digest) (sum checkpoint.Sum, _ error) {

@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -41,11 +42,7 @@ func (r *run) lookUp(ctx context.Context, b *batch, changes []*change) error {
 		return err
 	}
 	for _, c := range changes {
-		before, isRead := b.readAhead[c.key]
-		if !isRead {
-			before = found[c.key]
-		}
-		c.before = before
+		c.before = cmp.Or(b.readAhead[c.key], found[c.key]) // only one of them has the key
 	}
 	return nil
 }

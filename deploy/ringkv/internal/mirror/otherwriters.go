@@ -81,11 +81,6 @@ func (w *writers) forgetUntil(verified record.Version) {
 	maps.DeleteFunc(w.accepted, func(v record.Version, _ bool) bool { return !v.After(trustedUntil(verified)) })
 }
 
-// checkHistory returns nil if the target's history shows that only mirrors have changed a copy since it was verified.
-func (w *writers) checkHistory(ctx context.Context, target *client.Client, c checkpoint.Checkpoint) error {
-	return w.checkLog(ctx, target, c, c.Folder)
-}
-
 // withoutHarmlessTombstones removes the conflicts over tombstones, if history shows that nobody else has deleted a value
 // of those keys. It then also returns the latest of their versions. So an aborted step costs no scan of a large copy.
 func (r *run) withoutHarmlessTombstones(ctx context.Context, conflicts []changeset.Conflict) (
@@ -97,7 +92,7 @@ func (r *run) withoutHarmlessTombstones(ctx context.Context, conflicts []changes
 	for _, c := range conflicts {
 		if isTombstone(c) {
 			latest = record.Later(latest, c.Deleted)
-			group.Go(func() error { return r.writers.checkLog(ctx, r.Target, r.at, c.Key) })
+			group.Go(func() error { return r.writers.checkHistory(ctx, r.Target, r.at, c.Key) })
 		}
 	}
 	if group.Wait() != nil { // a scan decides
@@ -106,25 +101,24 @@ func (r *run) withoutHarmlessTombstones(ctx context.Context, conflicts []changes
 	return slices.DeleteFunc(conflicts, isTombstone), latest
 }
 
-// checkLog is checkHistory for one key or folder.
-func (w *writers) checkLog(ctx context.Context, target *client.Client, c checkpoint.Checkpoint, name string) error {
+// checkHistory returns nil if the target's history shows that only mirrors have changed a copy's folder, or one key of it,
+// since the copy was verified.
+func (w *writers) checkHistory(ctx context.Context, target *client.Client, c checkpoint.Checkpoint, name string) error {
 	query := url.Values{"changed": {""}, "or-founding": {""}, "since": {trustedUntil(c.Verified).String()}}
 	if name == c.Folder { // a single key is asked for because it is suspicious
 		query.Set("unless-mirrored", "")
 	}
-	return target.FetchLines(ctx, client.Request{Path: "/log/", Key: name, Query: query}, func(text []byte) error {
-		var line struct {
-			Key, Change string
-			Version     record.Version
-		}
-		if err := client.Decode(text, &line); err != nil {
-			return err
-		}
+	type logLine struct {
+		Key, Change string
+		Version     record.Version
+	}
+	request := client.Request{Path: "/log/", Key: name, Query: query}
+	return target.FetchLines(ctx, request, client.Decoding(func(line logLine) error {
 		if line.Change != "expire" && c.Covers(line.Key) && w.isSuspicious(line.Version, c.Verified) {
 			return fmt.Errorf("history has the suspicious version %v", line.Version)
 		}
 		return nil
-	})
+	}))
 }
 
 // A scan is what a read of all keys of a copy has found.
@@ -170,7 +164,7 @@ func scanCopy(ctx context.Context, read recordReader, c checkpoint.Checkpoint) (
 
 // IsIntact reports whether a copy still has exactly the keys that the mirror has stored with a checkpoint.
 func IsIntact(ctx context.Context, target *client.Client, c checkpoint.Checkpoint) (bool, error) {
-	if c.Keys > smallCopy && !c.Verified.IsZero() && new(writers).checkHistory(ctx, target, c) == nil {
+	if c.Keys > smallCopy && !c.Verified.IsZero() && new(writers).checkHistory(ctx, target, c, c.Folder) == nil {
 		return true, nil
 	}
 	trusting := c

@@ -52,10 +52,7 @@ func Promote(ctx context.Context, target *client.Client, c checkpoint.Checkpoint
 
 // ListWithRetry is List with retries after transient failures.
 func ListWithRetry(ctx context.Context, gateway *client.Client) (list checkpoint.List, err error) {
-	err = gateway.Retry(ctx, func() (bool, error) {
-		list, err = List(ctx, gateway)
-		return false, err
-	})
+	err = gateway.Call(ctx, client.Request{Path: "/mirrors"}, &list)
 	return list, err
 }
 

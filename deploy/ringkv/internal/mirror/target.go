@@ -131,7 +131,7 @@ func (r *run) verify(ctx context.Context, c checkpoint.Checkpoint) (checkpoint.C
 	verified := record.Later(record.Later(c.Verified, c.Version), r.writers.tombstone)
 	if c.Keys+r.expiringKeys > smallCopy && !c.Verified.IsZero() && !r.writers.needsScan && !r.isBulkUnverified() {
 		r.writers.accept(c.Version, c.Verified) // checkpoints from before release 0.12 have no mark
-		err := r.writers.checkHistory(ctx, r.Target, c)
+		err := r.writers.checkHistory(ctx, r.Target, c, c.Folder)
 		if err == nil {
 			c.Verified, r.lastVerified, r.unverifiedKeys = verified, time.Now(), 0
 			return c, nil

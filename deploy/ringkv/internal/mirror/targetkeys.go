@@ -44,7 +44,7 @@ func (t *targetKeys) in(ctx context.Context, r *run, keys keyRange) iter.Seq2[ke
 	return func(yield func(keyEntry, error) bool) {
 		if !t.isOpen() || t.position != keys.after {
 			t.close()
-			t.next, t.stop = iter.Pull2(r.entries(ctx, keys.after))
+			t.next, t.stop = iter.Pull2(entriesOf(ctx, r.targetRecords, r.folder(), keys.after))
 		}
 		for {
 			if t.ahead == nil {
@@ -84,11 +84,7 @@ func (t *targetKeys) close() {
 	*t = targetKeys{}
 }
 
-// entries yields the keys of the copy behind after.
-func (r *run) entries(ctx context.Context, after string) iter.Seq2[keyEntry, error] {
-	return entriesOf(ctx, r.targetRecords, r.folder(), after)
-}
-
+// entriesOf yields the keys of a copy behind after.
 func entriesOf(ctx context.Context, read recordReader, of checkpoint.Checkpoint, after string) iter.Seq2[keyEntry, error] {
 	return func(yield func(keyEntry, error) bool) {
 		for rec, err := range read(ctx, of.Folder, after) {
