@@ -274,13 +274,10 @@ func (f changeFile) readLabel(ctx context.Context, in blobstore.Place) (l change
 	return l, err
 }
 
-// checksum reads the file, and returns its checksum.
-func (f changeFile) checksum(ctx context.Context, in blobstore.Place) (FileSum, error) {
+// checksum reads the file's content, and returns its checksum.
+func (f changeFile) checksum(content io.Reader) (FileSum, error) {
 	digest := sha256.New()
-	err := f.read(ctx, in, func(file io.Reader) error {
-		_, err := io.Copy(digest, file)
-		return err
-	})
+	_, err := io.Copy(digest, content)
 	return FileSum{f.name, hex.EncodeToString(digest.Sum(nil))}, err
 }
 

@@ -35,10 +35,8 @@ func (d *digest) toggle(key string, version record.Version) {
 	d[bucketOf(key)] ^= uint32(xxhash.Sum64(text[:]))
 }
 
-func (d *digest) encode() (text []byte) {
-	for _, sum := range d {
-		text = binary.BigEndian.AppendUint32(text, sum)
-	}
+func (d *digest) encode() []byte {
+	text, _ := binary.Append(nil, binary.BigEndian, d[:]) // never fails for this type
 	return text
 }
 

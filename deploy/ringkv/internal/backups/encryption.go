@@ -63,10 +63,8 @@ func ParseRecipients(list string) (all Recipients, err error) {
 			all = append(all, one...)
 		}
 	}
-	for _, r := range all {
-		if isPostQuantum(r) != isPostQuantum(all[0]) {
-			return nil, errors.New("age can't mix post-quantum keys (age1pq1…) with others: name one kind")
-		}
+	if slices.ContainsFunc(all, func(r age.Recipient) bool { return isPostQuantum(r) != isPostQuantum(all[0]) }) {
+		return nil, errors.New("age can't mix post-quantum keys (age1pq1…) with others: name one kind")
 	}
 	return all, nil
 }

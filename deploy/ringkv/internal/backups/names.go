@@ -40,10 +40,7 @@ func SplitName(location string) (where, name string) {
 	if _, ok := timeOf(name); !ok && !blobstore.IsLocalFile(location) {
 		return location, ""
 	}
-	if where == "" {
-		where = "."
-	}
-	return where, name
+	return cmp.Or(where, "."), name
 }
 
 // Choose sets the name of a source that has none: that of the newest backup in its place, whether it is whole or not.

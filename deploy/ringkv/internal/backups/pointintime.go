@@ -91,9 +91,8 @@ func (c *chain) fetchBest(ctx context.Context, at record.Version, prefix string)
 			continue
 		}
 		found, failure := c.fetchAt(ctx, base, at, prefix)
-		if _, isOfBase := errors.AsType[baseError](failure); !isOfBase {
-			isBlocked[isLater] = true
-		}
+		_, isOfBase := errors.AsType[baseError](failure)
+		isBlocked[isLater] = !isOfBase
 		switch {
 		case errors.Is(failure, errReplaced):
 			err = failure

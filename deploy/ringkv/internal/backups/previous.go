@@ -1,9 +1,11 @@
 package backups
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"slices"
 	"time"
@@ -27,11 +29,14 @@ type previous struct {
 }
 
 // checksum returns the label's Previous for the new file. It has only the name if the file can't be read.
-func (p previous) checksum(ctx context.Context, in blobstore.Place) (FileSum, error) {
+func (p previous) checksum(ctx context.Context, in blobstore.Place) (sum FileSum, _ error) {
 	if p.file.name == "" {
 		return FileSum{}, nil
 	}
-	sum, err := p.file.checksum(ctx, in)
+	err := p.file.read(ctx, in, func(content io.Reader) (err error) {
+		sum, err = p.file.checksum(content)
+		return err
+	})
 	if isInaccessible(err) {
 		return FileSum{Name: p.file.name}, nil
 	}
@@ -101,9 +106,7 @@ func (d *ChangeDraft) findPrevious(ctx context.Context, files []changeFile) (p p
 		}
 		if isOwn {
 			p.from = b.time
-		}
-		if isOwn && p.end.IsZero() {
-			p.end = b.time
+			p.end = cmp.Or(p.end, b.time)
 		}
 	}
 	return p, nil

@@ -137,9 +137,8 @@ func parse(file io.Reader, keys Identities, seen func(record.Record)) (c Content
 			return c, fmt.Errorf("line %d: the keys are out of order. If the file was edited, use "+
 				"ringkv import", lines.Line())
 		}
-		if previous = rec.Key; seen != nil {
-			seen(rec)
-		}
+		previous = rec.Key
+		seen(rec)
 	}
 }
 

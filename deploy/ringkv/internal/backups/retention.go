@@ -138,13 +138,12 @@ func (inv *inventory) remove(ctx context.Context, old []*backup, spared map[*bac
 
 // removeChanges deletes change files in their order, so that an interruption leaves no gap.
 func removeChanges(ctx context.Context, in blobstore.Place, files []changeFile) (deleted int, _ error) {
-	for _, f := range files {
+	for i, f := range files {
 		if err := in.Remove(ctx, f.name); err != nil {
-			return deleted, fmt.Errorf("delete %s in %s: %w", f.name, in, err)
+			return i, fmt.Errorf("delete %s in %s: %w", f.name, in, err)
 		}
-		deleted++
 	}
-	return deleted, nil
+	return len(files), nil
 }
 
 // expired returns the backups and the change files that are too old to keep.

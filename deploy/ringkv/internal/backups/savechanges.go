@@ -2,8 +2,6 @@ package backups
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -199,9 +197,7 @@ func (d *ChangeDraft) draftFile(ctx context.Context, p previous) (err error) {
 	if err != nil {
 		return err
 	}
-	digest := sha256.New()
-	_, err = io.Copy(digest, io.NewSectionReader(d.content, 0, d.content.Size()))
-	d.File = FileSum{d.file().name, hex.EncodeToString(digest.Sum(nil))}
+	d.File, err = d.file().checksum(io.NewSectionReader(d.content, 0, d.content.Size()))
 	return err
 }
 

@@ -141,12 +141,11 @@ func (d *Draft) readBack(ctx context.Context, in blobstore.Place, name string) e
 	if err := in.Remove(ctx, name); err != nil {
 		outcome = fmt.Sprintf("Remove it, or a restore takes it for the newest backup (%v)", err)
 	}
+	cause := "its checksum is another"
 	if damage, ok := errors.AsType[*damageError](err); ok {
-		outcome = damage.cause() + ". " + outcome
-	} else {
-		outcome = "its checksum is another. " + outcome
+		cause = damage.cause()
 	}
-	return fmt.Errorf("%s, read back from %s, differs from what was sent: %s", name, in, outcome)
+	return fmt.Errorf("%s, read back from %s, differs from what was sent: %s. %s", name, in, cause, outcome)
 }
 
 func sum(h hash.Hash) [sha256.Size]byte { return [sha256.Size]byte(h.Sum(nil)) }
