@@ -271,7 +271,7 @@ func (b *backupRun) save(ctx context.Context) error {
 	var before, after keyspace.OwnerTable
 	if before, err = keyspace.ReadOwnerTable(ctx, b.Gateway); err == nil {
 		b.ephemeral = output.SomeKeys{}
-		err = b.export(ctx, draft, before)
+		err = b.export(ctx, before)
 	}
 	if err == nil {
 		after, err = keyspace.ReadOwnerTable(ctx, b.Gateway)
@@ -317,7 +317,7 @@ func (b *backupRun) cutAfter(ctx context.Context, previous time.Time, table keys
 
 // export adds the keys as of one moment, which it notes. Where those can't be had, it takes the present
 // ones. Either way they have all writes that were acknowledged before.
-func (b *backupRun) export(ctx context.Context, draft *backups.Draft, table keyspace.OwnerTable) error {
+func (b *backupRun) export(ctx context.Context, table keyspace.OwnerTable) error {
 	e := client.Export{Gateway: b.Gateway, Bar: output.BeginReading(ctx, "", nil)}
 	defer e.Bar.Finish()
 	b.Gateway.SetHeaderTimeout(authorizeTimeout)
@@ -326,7 +326,7 @@ func (b *backupRun) export(ctx context.Context, draft *backups.Draft, table keys
 	cut, err := b.cutAfter(ctx, b.note.Time, table)
 	b.note.Time, b.notOneMoment = cut.Time, ""
 	if err == nil && !cut.NoHistory {
-		draft.ExpectChanges(cut.Time, b.changes.excluded)
+		b.draft.ExpectChanges(cut.Time, b.changes.excluded)
 		err = b.exportCut(ctx, &e, cut)
 	}
 	b.isFromHistory, b.future = err == nil && !cut.NoHistory, cut.Future

@@ -141,7 +141,7 @@ func (r *importRun) run(ctx context.Context, c cli.Call) error {
 		return fmt.Errorf("nothing was stored: %w", err)
 	}
 	i := newImporter(c.Gateway, *r.replace, fromFile, importAgain, about)
-	i.json, i.dryRun = c.JSON, r.dryRun
+	i.dryRun = r.dryRun
 	var undo *importUndo
 	if hasUndo {
 		undo = beginImportUndo(ctx, c.Gateway, guards.UndoWords(r.flags, r.replace.locked), extent)
@@ -233,7 +233,6 @@ type importer struct {
 	query    url.Values
 	inflight *semaphore.Weighted // limits the bytes in flight
 	again    string              // what to do after an error
-	json     bool                // report prints JSON
 	pins     backups.Pins        // see backups.Manifest.Shadowed
 
 	// report adds these to the counts.
@@ -332,7 +331,7 @@ func (i *importer) report(ctx context.Context, c cli.Call) error {
 	if i.undo != "" {
 		counts["undo"] = i.undo
 	}
-	if i.json {
+	if c.JSON {
 		return cmp.Or(errors.Join(i.err, c.PrintJSON(counts)), leftAlone)
 	}
 	c.Quiet = c.Quiet && !i.dryRun && i.err == nil // the counts are the result, or say how far the command got

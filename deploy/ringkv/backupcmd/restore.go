@@ -211,7 +211,7 @@ func (r *restoreRun) restore(ctx context.Context) error {
 
 func (r *restoreRun) newImporter(about backups.Manifest) *importer {
 	i := newImporter(r.Gateway, *r.replace, fromBackup, "restore "+r.subject()+" again", about)
-	i.dryRun, i.json = r.dryRun, r.JSON
+	i.dryRun = r.dryRun
 	return i
 }
 
@@ -289,7 +289,7 @@ func (r *restoreRun) restoreOwners(ctx context.Context, folders json.RawMessage)
 // checkOwners says what is left to do after the restore of a backup that was made during a migration.
 func (r *restoreRun) checkOwners(ctx context.Context, about backups.Manifest) {
 	table, err := keyspace.ReadOwnerTable(ctx, r.Gateway)
-	hadNoFolders := about.Folders != nil && len(keyspace.NewOwnerTable(about.Folders).Owners()) == 0
+	hadNoFolders := len(keyspace.NewOwnerTable(about.Folders).Owners()) == 0
 	switch {
 	case err != nil: // the token may be for one folder
 	case len(table.Owners()) == 0 && about.InConsul != "" && !hadNoFolders:

@@ -416,7 +416,7 @@ func (p *restorePlan) compareExtraKey(ctx context.Context, now record.Record, ad
 }
 
 func (p *restorePlan) nothingChanged(err error) error {
-	if err == nil || p.Done() > 0 {
+	if p.Done() > 0 {
 		return err
 	}
 	return fmt.Errorf("nothing was stored: %w", err)

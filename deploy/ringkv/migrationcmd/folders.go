@@ -144,10 +144,6 @@ func (l endedLocks) warn(console *output.Console) {
 			"after a change of holder, but a holder that used no gateway may have written them:")
 }
 
-func (l endedLocks) consequence() consequence {
-	return consequence{"drops the value of another lock that has ended in Consul", l.Ended, l.EndedCount}
-}
-
 // heldLocks are held in Consul, and a step of a migration would let a second session acquire them.
 type heldLocks struct {
 	HeldLocks []string `json:"held_locks"`
@@ -270,7 +266,6 @@ func moveFolder(ctx context.Context, c cli.Call, flags *cli.Flags, query url.Val
 		}
 		planned, replicated := result.strays, result.replication // only the plan has the replication
 		result.warn(c.Console, store)
-		result.explain(c.Console)
 		if !toRingkv && c.MayAsk {
 			c.Hint("in Consul, these keys have no history and no content types, and ringkv backup leaves them out")
 		}

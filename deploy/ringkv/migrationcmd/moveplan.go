@@ -37,7 +37,7 @@ type moveResult struct {
 	strays
 	unseenHolders
 	replication
-	waitEstimate
+	EstimatedWait float64 `json:"estimated_wait_seconds"` // how long requests will wait, by a plan
 	// SampledBytes is set if a plan has read only a sample of the values.
 	SampledBytes int64 `json:"sampled_bytes"`
 
@@ -45,18 +45,6 @@ type moveResult struct {
 
 	OldCopies      int    `json:"old_copies"`       // what an earlier release has left on the nodes
 	OldCopiesError string `json:"old_copies_error"` // why this release has left some
-}
-
-// A waitEstimate is the part of a plan that says how long requests will wait.
-type waitEstimate struct {
-	Seconds float64 `json:"estimated_wait_seconds"`
-}
-
-// explain says how long requests will wait, unless that is short.
-func (e waitEstimate) explain(console *output.Console) {
-	if e.Seconds > 1 {
-		console.Inform("requests will wait for about %.1f s", e.Seconds)
-	}
 }
 
 // afterFailedVerification says what follows if an adoption has switched the folder, but its phaseVerify hasn't ended.
@@ -115,6 +103,9 @@ func (r moveResult) warn(console *output.Console, store string) {
 			"without a token. To prevent that, first start all gateways and nodes with -trust none",
 			output.Printable(r.Unprotected))
 	}
+	if r.EstimatedWait > 1 {
+		console.Inform("requests will wait for about %.1f s", r.EstimatedWait)
+	}
 }
 
 // checkRisks returns an error if a plan has a harm that can't be undone, and that no flag accepts. The gateway reports the
@@ -148,7 +139,7 @@ func (r moveResult) consequences() []consequence {
 		{"replaces another key that was written in ringkv", r.Replaced, r.ReplacedCount},
 		{"hides more of Consul's keys", nil, r.LeftInConsul},
 		{"admits more clients without a token", trusted, len(trusted)},
-		r.endedLocks.consequence(),
+		{"drops the value of another lock that has ended in Consul", r.Ended, r.EndedCount},
 		r.replication.consequence(),
 	}
 }
