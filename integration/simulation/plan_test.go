@@ -48,6 +48,7 @@ type plan struct {
 	ahead     time.Duration // of the first gateway's clock, besides
 	behind    time.Duration // of the last gateway's clock, besides
 
+	shortPages bool  // nodes send one key in each page of a snapshot; set by newWorld
 	shortNodes int   // so many of the nodes have no capacity for scans and change feeds
 	cacheBytes int64 // of the first gateway's folder cache; 0 for enough
 	locks      bool  // users use locks instead of plain keys: see lockRun

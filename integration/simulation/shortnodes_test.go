@@ -30,7 +30,7 @@ func (n *node) withinCapacity(req *wire.Request) *wire.Request {
 	if n.isShort() && !keepsFeed && less.List.Since != (wire.Cursor{}) {
 		less.List.Since.Feed = 2 // the IDs of feeds are odd
 	}
-	if o := req.List.Snapshot; o != nil && o.Step == wire.ReadSnapshot && n.w.seed%5 < 3 {
+	if o := req.List.Snapshot; o != nil && o.Step == wire.ReadSnapshot && n.w.plan.shortPages {
 		less.List.Snapshot = new(*o)
 		less.List.Snapshot.PageKeys = 1 // so that senders fail in the middle of a list
 	}

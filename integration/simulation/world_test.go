@@ -92,6 +92,7 @@ func newWorld(seed uint64) *world {
 		sent:     map[record.Version]string{}, deletions: newDeletionLog(),
 	}
 	w.plan = newPlan(w.random("plan"))
+	w.plan.shortPages = seed%5 < 3
 	w.registry = prometheus.NewRegistry()
 	w.metrics = coordinator.NewMetrics(w.registry)
 	w.trace = &trace{start: start, slots: map[int]bool{}}
