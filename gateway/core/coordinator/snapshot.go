@@ -112,7 +112,7 @@ type snapshotOpening struct {
 	overflowedIn int
 	// failedToCompare has the nodes that have failed a comparison, by id.
 	failedToCompare map[string]bool
-	othersFellShort bool // the last pass had no quorum without those nodes
+	shortPasses     int // how many passes in a row had no quorum without those nodes
 	// missedDeletions is nil unless the next pass has to tell the nodes of some recursive deletes.
 	missedDeletions *wire.DeletionOptions
 }
@@ -159,19 +159,22 @@ func (o *snapshotOpening) runPass(ctx context.Context, p *Pass) (isDone bool, er
 }
 
 // unchangedPart is Round.Unchanged without the nodes that have failed a comparison. Those count again if the others don't
-// suffice in two passes in a row. One such pass says little, since the list's own read repairs are changes.
+// suffice in several passes in a row. The list's own read repairs are changes, and may show in two passes.
 func (o *snapshotOpening) unchangedPart(round *listmerge.Round) *listmerge.Round {
+	const passesWithRepairs = 2
 	if len(o.failedToCompare) == 0 {
 		return round.Unchanged(o.marks)
 	}
 	others := maps.Clone(o.marks)
 	maps.DeleteFunc(others, func(id string, _ listmerge.Mark) bool { return o.failedToCompare[id] })
-	unchanged := round.Unchanged(others)
-	if unchanged == nil && o.othersFellShort {
+	if unchanged := round.Unchanged(others); unchanged != nil {
+		o.shortPasses = 0
+		return unchanged
+	}
+	if o.shortPasses++; o.shortPasses > passesWithRepairs {
 		return round.Unchanged(o.marks)
 	}
-	o.othersFellShort = unchanged == nil
-	return unchanged
+	return nil
 }
 
 // untoldDeletions returns the recursive deletes that only some answers name, or nil if the nodes were told of them all. Digests
