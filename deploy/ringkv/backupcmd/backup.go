@@ -125,7 +125,7 @@ type backupRun struct {
 
 	isFirst      bool // the cluster knows of no backup, as after it was lost and founded again
 	note         backupNote
-	draft        *backups.Draft  // of the last attempt; closed
+	draft        *backups.Draft  // the draft of the last attempt, which is closed when that ends
 	ephemeral    output.SomeKeys // were left out, since they end with their sessions
 	notOneMoment string          // why the keys are not of one moment; empty if they are
 

@@ -106,7 +106,8 @@ A cluster that was rebuilt after the loss of all nodes is closed to clients. A r
 					return err
 				}
 			}
-			if r.Call = c; r.check {
+			r.Call = c
+			if r.check {
 				return r.verify(ctx)
 			}
 			return r.restore(ctx)

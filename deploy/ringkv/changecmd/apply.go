@@ -175,7 +175,8 @@ func (a *applyRun) propose(ctx context.Context, add func(guards.Proposal) error)
 	if err != nil {
 		return err
 	}
-	if a.Remarks = files.Remarks; files.Spared > 0 && !a.Quiet {
+	a.Remarks = files.Remarks
+	if files.Spared > 0 && !a.Quiet {
 		a.Remarks = append(a.Remarks, fmt.Sprintf("keeping %s without a file: see -delete", output.Count(files.Spared, "key")))
 	}
 	var newlines gainedNewlines

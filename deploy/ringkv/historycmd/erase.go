@@ -10,6 +10,7 @@ import (
 	"ringkv/deploy/ringkv/internal/cli"
 	"ringkv/deploy/ringkv/internal/client"
 	"ringkv/deploy/ringkv/internal/output"
+	library "ringkv/gateway/client"
 	"ringkv/gateway/program/settings"
 	"ringkv/hashring/protocol/erasure"
 	"ringkv/hashring/protocol/record"
@@ -151,7 +152,7 @@ func recheckErasure(ctx context.Context, c cli.Call, shown erasable) error {
 func requestErasure(ctx context.Context, c cli.Call) (last erasure.Progress, _ error) {
 	bar := output.Begin(ctx, output.Phase{Name: "looking for old values", Unit: "file"})
 	defer bar.Finish()
-	var failure client.Problem
+	var failure library.Problem
 	request := client.Request{Method: http.MethodPost, Path: erasure.Path, Key: c.Arg()}
 	err := c.Gateway.FetchLines(ctx, request, func(line []byte) error {
 		if last.Done { // only the error follows

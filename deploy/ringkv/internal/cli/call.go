@@ -11,7 +11,7 @@ import (
 // A Call is one invocation of a command.
 type Call struct {
 	*output.Console
-	Version       string // of this program
+	Version       string // the version of the ringkv command
 	Gateway       *client.Client
 	Args          []string
 	Out           io.Writer

@@ -52,7 +52,7 @@ type Command struct {
 }
 
 // A RunFunc runs a command whose flags are parsed.
-type RunFunc = func(context.Context, Call) error
+type RunFunc func(context.Context, Call) error
 
 // A Program is what one run of a command gets from its process, apart from the arguments and standard output.
 type Program struct {

@@ -54,7 +54,8 @@ func (l *EntryLister) All(ctx context.Context) iter.Seq2[Entry, error] {
 					return
 				}
 			}
-			if after = next; next == "" {
+			after = next
+			if next == "" {
 				return
 			}
 		}

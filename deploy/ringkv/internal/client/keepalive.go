@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"maps"
 	"net/http"
+
+	library "ringkv/gateway/client"
 )
 
 // keepAliveHeader asks /export and /du for empty lines while they have nothing to send. A response with this header may
@@ -25,7 +27,7 @@ func isErrorLine(resp *http.Response, line []byte) bool {
 
 // An errorLine ends a stream, and has the status that the response would have had.
 type errorLine struct {
-	Problem
+	library.Problem
 	Status int
 }
 

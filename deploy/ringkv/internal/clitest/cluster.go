@@ -35,7 +35,7 @@ type Cluster struct {
 	*inprocess.Cluster
 	T     *testing.T
 	Hints func() string
-	Addr  string // that of RINGKV_GATEWAY
+	Addr  string // the address in RINGKV_GATEWAY
 	HTTP  *http.Client
 }
 

@@ -123,7 +123,8 @@ func (f *Fleet) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	f.Mu.Unlock()
 	response, served := httptest.NewRecorder(), false
 	serve := func() {
-		if served = true; IsForConsul(r) {
+		served = true
+		if IsForConsul(r) {
 			f.serveChecks(response)
 			return
 		}

@@ -42,7 +42,7 @@ func (s Shell) ImportKeys(folder string, n int) string {
 type Shell struct {
 	Cluster
 	env         []string
-	Interrupted context.Context // its end is Ctrl-C
+	Interrupted context.Context // ending this context stands for Ctrl-C
 	Proxies     *int            // how many have been started, for the next one's port
 }
 

@@ -101,7 +101,7 @@ func (s *Round) withoutChangedSlots(a *Answer) *wire.SlotReport {
 
 // A Source is what the snapshot of one node is good for.
 type Source struct {
-	Node string // its placement.Identity
+	Node string // the node's placement.Identity
 	// Agreed has the slots in which a quorum has the same records as this node, and none that is unsettled.
 	Agreed hashring.SlotSet
 	// Merged has the slots without such a quorum in which this node counts. Each key there is either disputed, or has the
